@@ -1,34 +1,33 @@
-//! `defib run`: composes the observer, the engine, the journal, the executor and the listener, and nothing else.
+//! `defib run`: wires up the observer, the engine, the journal, the executor and the listener.
 //!
-//! The loop never waits for the disk, for a target or for the terminal: every port hands its work to another thread.
-//! One thread talks to the clusters and decodes their answers. Before each turn, the loop takes all events that have
-//! arrived.
+//! The loop never blocks on the disk, a target or the terminal: every port hands its work to another thread. One thread
+//! talks to the clusters and decodes their responses. Before each iteration, the loop drains all pending events.
 //!
-//! SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 end the daemon within 2 s. If Talos would leave an action half done without us,
-//! the daemon waits for Talos's answer first (`leaving`). An action whose end is not known is written as *unknown*, and
-//! counts against its limits. SIGHUP reloads the configuration (`reload`).
+//! SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 stop the daemon within 2 s. If Talos would leave an action half done after a
+//! disconnect, the daemon first waits for Talos to respond (see [`shutdown`]). An action with no known outcome is
+//! recorded as *unknown* and counts against its limits. SIGHUP reloads the configuration (see [`reload`]).
 //!
-//! Without a usable journal, defib only observes, and says so everywhere. When the journal can be used again, defib
-//! exits, so that its next start reads what the journal remembers. If another defib has the journal open, defib does
-//! not start. `defib recover` without a daemon runs the same loop ([`once`]) for as long as its run takes, without the
+//! Without a usable journal, defib only observes, and says so everywhere. When the journal becomes usable again, defib
+//! exits, so that the next start reads its contents. defib does not start if another instance has the journal open.
+//! Without a daemon, `defib recover` runs the same loop ([`run_in_process`]) for the duration of its run, without the
 //! listener.
 
 #[cfg(test)]
 mod agreement_tests;
+mod assembly;
 mod backup;
-mod binding;
-mod kept;
+mod constraints;
+mod hub_settings;
 mod logs;
-mod own;
 mod ports;
-mod program;
-mod real;
+mod real_backend;
 pub mod rehearsal;
 mod reload;
 pub mod replay;
+mod self_monitor;
 mod serve;
-mod settled;
 mod shutdown;
+mod startup;
 mod systemd;
 mod thread;
 mod uptime;
@@ -50,7 +49,7 @@ use crate::api_fallback::ApiFallbacks;
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
-use crate::driver::Driver;
+use crate::driver::EngineDriver;
 use crate::hub::StatusHub;
 use crate::journal::body::{StartBody, TextBody};
 use crate::journal::{JournalError, NewRecord, RecordBody, WriteBatch};
@@ -58,28 +57,27 @@ use crate::logs::LogDirectory;
 use crate::metrics;
 use crate::sanitize::format_error_chain;
 use crate::web::{self, WebListener};
-pub use binding::as_the_daemon_sees;
-use kept::Kept;
-use ports::{Live, story};
-use program::{Parts, Program};
-use real::Real;
-use reload::{Loaded, Running, Telling};
-use settled::{cluster_words, settled, started};
-pub use shutdown::{Ends, signalled};
-use shutdown::{HANGUP, Terminal, last_answers, leave, next_word};
-use systemd::Systemd;
+use assembly::{AssembledDaemon, DaemonParts};
+pub use constraints::map_host_names;
+use hub_settings::{describe_cluster, hub_settings, start_record};
+use ports::{DaemonPorts, spawn_printer};
+use real_backend::RealBackend;
+use reload::{ConfigManager, LoadedConfig, NotifierThread};
+use shutdown::{ControllingTerminal, RELOAD_SIGNAL, close_journal, drain_in_flight, next_signal};
+pub use shutdown::{SignalReceiver, listen_for_signals};
+use startup::DaemonStartup;
+use systemd::SystemdNotifier;
 
-/// Observations and outcomes that wait for the loop. If the queue is full, the observers wait.
-const EVENTS_MAX: usize = 1024;
-/// Answers of the journal that wait for the loop. The queue is longer than the journal's own, so an answer always has
-/// room.
-const ANSWERS_MAX: usize = 1024;
-/// The most events in one turn.
-const TURN_MAX: usize = 256;
-/// Without writes, the journal is checked this often, to see whether it is still there.
-const ASK_JOURNAL_EVERY: Duration = Duration::from_secs(2);
+/// Capacity of the queue of observations and outcomes. When it is full, the observers wait.
+const EVENT_QUEUE_CAPACITY: usize = 1024;
+/// Capacity of the queue of journal acknowledgements. Larger than the journal's own queue, so that an acknowledgement
+/// always fits.
+const JOURNAL_ACK_CAPACITY: usize = 1024;
+const MAX_EVENTS_PER_TURN: usize = 256;
+/// How often to check that the journal still exists, even without writes.
+const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Why the daemon does not run.
+/// Why the daemon failed to start.
 #[derive(Debug, Error)]
 pub enum DaemonError {
     /// The journal cannot be opened.
@@ -87,27 +85,22 @@ pub enum DaemonError {
     Journal(#[from] JournalError),
     /// The listener's address is in use, or does not belong to this host.
     #[error("cannot listen on {address}")]
-    Listen {
-        /// The address.
-        address: std::net::SocketAddr,
-        /// The system's error.
-        source: std::io::Error,
-    },
+    Listen { address: std::net::SocketAddr, source: std::io::Error },
     /// The journal belongs to a rehearsal. Its reservations and times are not those of a real cluster.
     #[error("the journal in {} is a rehearsal's; name another folder", .0.display())]
-    Model(PathBuf),
+    RehearsalJournal(PathBuf),
     /// Another recorder for metrics is installed already.
     #[error("cannot install the metrics recorder")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
-    /// The API fallbacks got no thread.
+    /// The API fallback thread did not start.
     #[error("cannot start the lifelines")]
-    Lifelines(#[source] std::io::Error),
+    ApiFallback(#[source] std::io::Error),
     /// The thread that serves requests did not start.
     #[error("cannot start the thread that answers")]
-    Serve(#[source] std::io::Error),
+    ServeThread(#[source] std::io::Error),
     /// The thread that talks to the clusters did not start.
     #[error("cannot start the thread that asks the clusters")]
-    Ask(#[source] std::io::Error),
+    ProbeThread(#[source] std::io::Error),
     /// The dashboard's token cannot be made.
     #[error("cannot make the dashboard's token")]
     Token(#[source] std::io::Error),
@@ -116,34 +109,28 @@ pub enum DaemonError {
     Signals(#[source] std::io::Error),
     /// `defib recover` needs the socket for its one command.
     #[error("cannot make the socket {}", path.display())]
-    Socket {
-        /// The socket's path.
-        path: PathBuf,
-        /// The system's error.
-        source: std::io::Error,
-    },
+    Socket { path: PathBuf, source: std::io::Error },
     /// The thread that sends messages did not start.
     #[error("cannot start the thread that notifies people")]
-    Notify(#[source] std::io::Error),
+    NotifyThread(#[source] std::io::Error),
     /// The thread that receives the machines' logs did not start.
     #[error("cannot start the thread that receives logs")]
-    Logs(#[source] std::io::Error),
-    /// The thread that prints the story did not start.
+    LogsThread(#[source] std::io::Error),
+    /// The thread that prints records did not start.
     #[error("cannot start the thread that prints the story")]
-    Story(#[source] std::io::Error),
+    PrinterThread(#[source] std::io::Error),
 }
 
-/// Why a daemon ended.
+/// Why the daemon stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Left {
-    /// A signal ended it.
-    Ended,
-    /// Its journal can be used again, or was removed or replaced. Only a new start reads the journal's contents, and
-    /// without them defib may not act.
-    AnotherJournal,
+pub enum DaemonExit {
+    Signal,
+    /// The journal became usable again, or was removed or replaced. Only a restart reads its contents, and defib must
+    /// not act without them.
+    JournalChanged,
 }
 
-/// Runs until a signal ends it. `print` shows a line of the story. It may block, because it has its own thread.
+/// Runs until a signal arrives. `print` prints one record; it may block, because it has its own thread.
 ///
 /// # Errors
 /// [`DaemonError`], before any cluster was probed.
@@ -151,188 +138,200 @@ pub async fn run(
     config: Config,
     playbooks: Vec<Playbook>,
     print: impl FnMut(&NewRecord) + Send + 'static,
-) -> Result<Left, DaemonError> {
+) -> Result<DaemonExit, DaemonError> {
     let clock = Clock::start();
-    let ends = signalled()?;
-    let mut kept = Kept::open(&config, clock)?;
+    let signals = listen_for_signals()?;
+    let mut startup = DaemonStartup::open(&config, clock)?;
     let recorder = metrics::install_recorder()?;
-    // This comes first: after a crash, clients that reconnect use the same route as before.
-    let routes = &kept.binding.saved(clock.now()).routes;
-    let lifelines = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::Lifelines)?;
+    // Start these first, so that clients that reconnect after a crash get the same route as before.
+    let routes = &startup.constraints.state_at(clock.now()).routes;
+    let fallbacks = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::ApiFallback)?;
     let listener =
         web::bind(config.listen).await.map_err(|source| DaemonError::Listen { address: config.listen, source })?;
     let mut listening = WebListener::new(listener, recorder, &config.host_names).map_err(DaemonError::Token)?;
     listening.metrics_listen.clone_from(&config.metrics_listen);
-    round(config, playbooks, print, kept, (lifelines, Some(listening)), ends).await
+    run_loop(config, playbooks, print, startup, (fallbacks, Some(listening)), signals).await
 }
 
-/// Runs for one cluster, without the listener, until `ends` says so: `defib recover` uses this if no daemon runs. The
-/// caller sends its command over the journal's socket, as to a daemon.
+/// Runs for one cluster, without the listener, until `signals` receives a message. `defib recover` uses this if no
+/// daemon is running, and sends its command over the journal's socket as usual.
 ///
 /// # Errors
 /// [`DaemonError`], before any cluster was probed. Here, an unusable journal is an error, too.
-pub async fn once(
+pub async fn run_in_process(
     mut config: Config,
     cluster: &str,
     playbooks: Vec<Playbook>,
     print: impl FnMut(&NewRecord) + Send + 'static,
-    ends: Ends,
+    signals: SignalReceiver,
 ) -> Result<(), DaemonError> {
     let clock = Clock::start();
-    let kept = Kept::open(&config, clock)?;
-    if let Err(error) = &kept.journal {
+    let startup = DaemonStartup::open(&config, clock)?;
+    if let Err(error) = &startup.journal {
         return Err(error.clone().into());
     }
-    // Only now: for the journal, the other clusters are still there.
-    config.clusters.retain(|one| one.name == cluster);
-    round(config, playbooks, print, kept, (ApiFallbacks::default(), None), ends).await.map(drop)
+    // Filter only after opening the journal, which must still see the other clusters as configured.
+    config.clusters.retain(|entry| entry.name == cluster);
+    run_loop(config, playbooks, print, startup, (ApiFallbacks::default(), None), signals).await.map(drop)
 }
 
 /// Starts everything around the loop, and runs the loop.
-async fn round(
+async fn run_loop(
     config: Config,
     playbooks: Vec<Playbook>,
     print: impl FnMut(&NewRecord) + Send + 'static,
-    kept: Kept,
-    (lifelines, listening): (ApiFallbacks, Option<WebListener>),
-    mut ends: Ends,
-) -> Result<Left, DaemonError> {
-    let Kept { clock, journal, mut binding, watched, heirs, interrupted, unended, damaged, lived_until_ms } = kept;
+    startup: DaemonStartup,
+    (fallbacks, listening): (ApiFallbacks, Option<WebListener>),
+    mut signals: SignalReceiver,
+) -> Result<DaemonExit, DaemonError> {
+    let DaemonStartup {
+        clock,
+        journal,
+        constraints: mut binding,
+        machines_batch: watched,
+        successors,
+        interrupted,
+        unfinished_runs: unended,
+        damaged,
+        last_alive_ms: lived_until_ms,
+    } = startup;
     let without_journal = journal.as_ref().err().map(|error| format_error_chain(error));
-    if let Some(why) = &without_journal {
-        tracing::error!("observing only, nothing will be started: {why}");
+    if let Some(reason) = &without_journal {
+        tracing::error!("observing only, nothing will be started: {reason}");
     }
-    let settings = compose::settings(&config, playbooks.clone());
-    let lasts = listening.is_some();
-    let returned = own::journal_returns(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
-    let started = StartBody {
-        clusters: config.clusters.iter().map(cluster_words).collect(),
+    let settings = compose::engine_settings(&config, playbooks.clone());
+    let is_daemon = listening.is_some();
+    let journal_restored =
+        self_monitor::wait_for_journal(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
+    let start_record = StartBody {
+        clusters: config.clusters.iter().map(describe_cluster).collect(),
         journal: Some(config.journal_dir.display().to_string()),
         listen: Some(config.listen.to_string()),
         unproven: settings
             .playbooks
             .iter()
-            .filter(|one| !one.proof.is_sufficient())
-            .map(|one| one.name.clone())
+            .filter(|playbook| !playbook.proof.is_sufficient())
+            .map(|playbook| playbook.name.clone())
             .collect(),
         last_heartbeat_ms: lived_until_ms,
         interrupted,
         unfinished_runs: unended,
         damaged,
         without_journal: without_journal.clone(),
-        ..started(&settings)
+        ..start_record(&settings)
     };
-    let (events, mut incoming) = mpsc::channel(EVENTS_MAX);
+    let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let journal = journal.map(Arc::new).map_err(|error| format_error_chain(&error));
-    let kept = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
-    let saved = binding.saved(clock.now()).clone();
-    let parts = Parts {
+    let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let saved = binding.state_at(clock.now()).clone();
+    let parts = DaemonParts {
         clock,
         settings: &settings,
-        settled: settled(&config, &settings, without_journal.clone()),
-        binding,
+        hub_settings: hub_settings(&config, &settings, without_journal.clone()),
+        constraints: binding,
         journal,
-        folder: &config.journal_dir,
+        journal_dir: &config.journal_dir,
         listening,
-        story: story(print)?,
-        started,
+        print_tx: spawn_printer(print)?,
+        start_record,
     };
-    let outside = |hub: &Arc<StatusHub>| {
-        let snapshots = (lasts && without_journal.is_none()).then(|| Arc::clone(hub));
-        Real::start(&config, lifelines, events, clock, snapshots)
+    let make_backend = |hub: &Arc<StatusHub>| {
+        let snapshots = (is_daemon && without_journal.is_none()).then(|| Arc::clone(hub));
+        RealBackend::start(&config, fallbacks, events, clock, snapshots)
     };
-    let Program { hub, mut questions, mut answered, mut driver, begins, _served } = Program::new(parts, outside)?;
+    let AssembledDaemon { hub, mut commands, mut journal_acks, mut driver, started_at: begins, _servers: _served } =
+        AssembledDaemon::new(parts, make_backend)?;
     driver.ports.append(watched);
-    logs::move_folders(&LogDirectory::in_journal_dir(&config.journal_dir), &heirs);
+    logs::move_log_dirs(&LogDirectory::in_journal_dir(&config.journal_dir), &successors);
     if without_journal.is_none() {
-        tokio::spawn(own::live(config.journal_dir.clone()));
+        tokio::spawn(self_monitor::write_heartbeats(config.journal_dir.clone()));
     }
-    driver.ports.systemd = if lasts { Systemd::listening() } else { Systemd::default() };
-    let taken = Arc::clone(&driver.ports.taken);
-    let awaited = driver.ports.outside.awaited().clone();
-    let telling = Telling::new(&hub, kept, lasts);
-    let loaded = Loaded { config, playbooks };
-    let receives = lasts && without_journal.is_none();
-    let mut running = Running::start(loaded, (saved, begins), without_journal, telling)?;
-    let _logs = receives.then(|| logs::start(running.current(), &hub)).transpose()?;
-    let (fresh, mut loads) = mpsc::channel(1);
-    if let Some(asked) = lasts.then(|| hub.take_reload_receiver()).flatten() {
-        tokio::spawn(reload::read(asked, running.current(), fresh));
+    driver.ports.systemd = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
+    let journal_replaced = Arc::clone(&driver.ports.journal_replaced);
+    let in_flight = driver.ports.backend.in_flight().clone();
+    let reporter = NotifierThread::new(&hub, weak_journal, is_daemon);
+    let loaded = LoadedConfig { config, playbooks };
+    let receives_logs = is_daemon && without_journal.is_none();
+    let mut running = ConfigManager::start(loaded, (saved, begins), without_journal, reporter)?;
+    let _logs = receives_logs.then(|| logs::spawn_log_thread(running.subscribe(), &hub)).transpose()?;
+    let (reload_tx, mut reloads) = mpsc::channel(1);
+    if let Some(requests) = is_daemon.then(|| hub.take_reload_receiver()).flatten() {
+        tokio::spawn(reload::serve_reload_requests(requests, running.subscribe(), reload_tx));
     }
-    let terminal = Terminal::ours();
+    let terminal = ControllingTerminal::detect();
 
     let mut pending: VecDeque<EngineEvent> = VecDeque::new();
-    let mut asked = clock.tick();
-    tokio::pin!(returned);
-    let (why, left) = loop {
-        let wake = turn(&mut driver, pending.drain(..), clock.now());
-        if clock.tick().since(asked) >= ASK_JOURNAL_EVERY {
+    let mut last_journal_check = clock.tick();
+    tokio::pin!(journal_restored);
+    let (reason, exit) = loop {
+        let wake = run_turn(&mut driver, pending.drain(..), clock.now());
+        if clock.tick().since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
-            asked = clock.tick();
-            let watched = driver.ports.binding.unwritten();
+            last_journal_check = clock.tick();
+            let watched = driver.ports.constraints.take_dirty();
             driver.ports.append(WriteBatch { watched, ..WriteBatch::default() });
         }
         let wake = clock.to_instant(wake.unwrap_or_else(|| clock.tick()).max(clock.tick()));
         tokio::select! {
             biased;
-            why = next_word(&mut ends) => {
-                if !lasts || why != HANGUP || terminal.is_gone() {
-                    break (why, Left::Ended);
+            reason = next_signal(&mut signals) => {
+                if !is_daemon || reason != RELOAD_SIGNAL || terminal.is_gone() {
+                    break (reason, DaemonExit::Signal);
                 }
                 let hub = Arc::clone(&hub);
-                tokio::spawn(async move { hub.reload(why.to_owned()).await });
+                tokio::spawn(async move { hub.reload(reason.to_owned()).await });
             }
-            () = &mut returned => break ("its journal, which can be used again", Left::AnotherJournal),
-            () = taken.notified(), if lasts => break ("its journal, which was taken from under it", Left::AnotherJournal),
-            Some(fresh) = loads.recv() => running.take(fresh, &mut driver, clock),
-            Some(answer) = answered.recv() => pending.push_back(answer),
-            Some(question) = questions.recv() => pending.push_back(driver.ports.asked(question)),
+            () = &mut journal_restored => break ("its journal, which can be used again", DaemonExit::JournalChanged),
+            () = journal_replaced.notified(), if is_daemon => break ("its journal, which was taken from under it", DaemonExit::JournalChanged),
+            Some(reloaded) = reloads.recv() => running.finish_reload(reloaded, &mut driver, clock),
+            Some(ack) = journal_acks.recv() => pending.push_back(ack),
+            Some(command) = commands.recv() => pending.push_back(driver.ports.accept_command(command)),
             Some(event) = incoming.recv() => pending.push_back(event),
             () = tokio::time::sleep_until(wake.into()) => {}
         }
-        while pending.len() < TURN_MAX {
-            let Ok(event) = answered.try_recv().or_else(|_| incoming.try_recv()) else { break };
+        while pending.len() < MAX_EVENTS_PER_TURN {
+            let Ok(event) = journal_acks.try_recv().or_else(|_| incoming.try_recv()) else { break };
             pending.push_back(event);
         }
         for event in &mut pending {
             metrics::record_event(event);
-            driver.identify(event, || running.settings(), clock.now());
+            driver.identify_machine(event, || running.settings(), clock.now());
         }
     };
-    if left == Left::Ended {
-        driver.ports.systemd.ending();
+    if exit == DaemonExit::Signal {
+        driver.ports.systemd.notify_stopping();
     }
-    let say = |text: String| driver.ports.life(RecordBody::ShuttingDown(TextBody { text }), clock);
-    let farewell = last_answers(&awaited, &mut incoming, &mut ends, say).await;
-    driver.ports.end(why, farewell, clock);
+    let announce = |text: String| driver.ports.log_lifecycle(RecordBody::ShuttingDown(TextBody { text }), clock);
+    let final_outcomes = drain_in_flight(&in_flight, &mut incoming, &mut signals, announce).await;
+    driver.ports.write_shutdown(reason, final_outcomes, clock);
     drop(running);
-    leave(driver);
-    Ok(left)
+    close_journal(driver);
+    Ok(exit)
 }
 
-/// Runs one turn, and shows readers that the loop works.
-fn turn<O: Outside>(
-    driver: &mut Driver<Live<O>>,
+/// Runs one loop iteration and updates the liveness indicators.
+fn run_turn<O: ClusterBackend>(
+    driver: &mut EngineDriver<DaemonPorts<O>>,
     events: impl IntoIterator<Item = EngineEvent>,
     now: ClockReading,
 ) -> Option<MonotonicTime> {
-    let wake = driver.turn(events, now);
-    let Live { hub, systemd, .. } = &mut driver.ports;
+    let wake = driver.run_turn(events, now);
+    let DaemonPorts { hub, systemd, .. } = &mut driver.ports;
     hub.record_iteration();
-    systemd.turned(now.mono, || hub.all_states_known(), || hub.worst_state_line());
-    driver.ports.states(now);
-    driver.ports.layers(now);
-    driver.ports.count_days(now);
+    systemd.on_turn(now.mono, || hub.all_states_known(), || hub.worst_state_line());
+    driver.ports.write_state_rows(now);
+    driver.ports.write_layer_rows(now);
+    driver.ports.flush_uptime_if_due(now);
     metrics::record_heartbeat(now.wall.0);
     wake
 }
 
-/// What the ports reach outside this program: the real world, or a modelled one.
-trait Outside {
-    /// Probes a target at once.
-    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind);
-    /// Starts a step. `host_name`: the one that its node's machine showed at first.
-    fn start(&mut self, step: StepPermit, host_name: Option<&str>);
-    /// Sends clients of the cluster's API servers this way.
-    fn lead(&mut self, cluster: &ClusterId, route: ApiRoute);
+/// The daemon's access to the clusters, real or simulated.
+trait ClusterBackend {
+    /// Probes a target immediately.
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
+    /// Starts a step. `host_name` is the one that the target machine first reported.
+    fn start_step(&mut self, step: StepPermit, host_name: Option<&str>);
+    /// Sets the route for clients of the cluster's API servers.
+    fn set_route(&mut self, cluster: &ClusterId, route: ApiRoute);
 }

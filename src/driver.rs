@@ -1,7 +1,7 @@
-//! The only loop: events go into the engine, and its requests come out.
+//! Drives the engine: feeds it events and dispatches its requests.
 //!
-//! `run`, `check` and the tests all drive the engine through [`Driver::turn`]. They differ only in their [`Ports`].
-//! Time is an argument, so a turn can be replayed. Left out: waiting, which the caller does.
+//! `run`, `check` and the tests all use [`EngineDriver::run_turn`], and differ only in their [`EnginePorts`]. Time is
+//! an argument, so a turn can be replayed. Waiting between turns is the caller's job.
 
 use std::collections::BTreeSet;
 
@@ -15,24 +15,24 @@ use defib_engine::saved::SavedState;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime};
 
-/// What the engine asks of its environment. No call may block.
-pub trait Ports {
+/// The engine's interface to its environment. No method may block.
+pub trait EnginePorts {
     /// Writes a batch in one transaction, and answers with [`EngineEvent::BatchStored`].
-    fn write(&mut self, batch: JournalBatch);
+    fn write_batch(&mut self, batch: JournalBatch);
     /// Probes a target at once; the answer is an [`EngineEvent::Observed`].
-    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind);
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
     /// Starts a step unless its deadline has passed, and answers with [`EngineEvent::StepEnded`].
-    fn start(&mut self, step: StepPermit);
-    /// Sends clients of the cluster's API servers this way from now on.
+    fn start_step(&mut self, step: StepPermit);
+    /// Sets the route for clients of the cluster's API servers.
     fn route(&mut self, cluster: &ClusterId, route: ApiRoute);
     /// Shows the new status of a cluster; called when it changed.
-    fn publish(&mut self, cluster: &ClusterId, status: &ClusterStatus);
-    /// Sees each event before it goes into the engine.
-    fn takes(&mut self, event: &EngineEvent) {
+    fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus);
+    /// Called with each event before the engine handles it.
+    fn on_event(&mut self, event: &EngineEvent) {
         let _ = event;
     }
-    /// Called when all events of this turn are in the engine, before it judges these clusters.
-    fn turns<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
+    /// Called after all events of a turn are handled, before the `due` clusters are evaluated.
+    fn on_turn<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         let _ = (now, due);
     }
     /// Answers a command, by its number.
@@ -42,62 +42,66 @@ pub trait Ports {
 }
 
 /// The engine with its ports.
-pub struct Driver<P> {
+pub struct EngineDriver<P> {
     fleet: FleetEngine,
     /// The engine's environment.
     pub ports: P,
 }
 
-impl<P: Ports> Driver<P> {
+impl<P: EnginePorts> EngineDriver<P> {
     /// Starts from the settings and from the state that an earlier process left.
     #[must_use]
-    pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: P) -> Driver<P> {
-        Driver { fleet: FleetEngine::restore(settings, saved, now), ports }
+    pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: P) -> EngineDriver<P> {
+        EngineDriver { fleet: FleetEngine::restore(settings, saved, now), ports }
     }
 
-    /// Continues with other settings: see [`FleetEngine::reconfigure`] for the clusters that `moved`, and
-    /// [`FleetEngine::inherit`] for the `heirs`.
-    pub fn settle(
+    /// Applies new settings: see [`FleetEngine::reconfigure`] for the clusters that `moved`, and
+    /// [`FleetEngine::inherit`] for the `successors`.
+    pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,
         saved: &SavedState,
-        (moved, heirs): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
+        (moved, successors): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
         now: ClockReading,
     ) {
-        self.fleet.inherit(settings, saved, heirs, now);
+        self.fleet.inherit(settings, saved, successors, now);
         self.fleet.reconfigure(settings, (saved, now), moved, now);
     }
 
-    /// Gives the events to the engine, and carries out everything that is ready. Returns when the next turn is due if
-    /// nothing happens before.
-    pub fn turn(&mut self, events: impl IntoIterator<Item = EngineEvent>, now: ClockReading) -> Option<MonotonicTime> {
+    /// Feeds the events to the engine and dispatches its output. Returns when the next turn is due if no event arrives
+    /// first.
+    pub fn run_turn(
+        &mut self,
+        events: impl IntoIterator<Item = EngineEvent>,
+        now: ClockReading,
+    ) -> Option<MonotonicTime> {
         for event in events {
-            self.ports.takes(&event);
+            self.ports.on_event(&event);
             self.fleet.handle(event, now);
         }
-        self.ports.turns(now, self.fleet.due_clusters(now));
-        while let Some(ready) = self.fleet.poll(now) {
-            self.carry_out(ready);
+        self.ports.on_turn(now, self.fleet.due_clusters(now));
+        while let Some(output) = self.fleet.poll(now) {
+            self.dispatch(output);
         }
         self.fleet.wake_at()
     }
 
-    fn carry_out(&mut self, ready: PollOutput) {
-        let PollOutput { cluster, batch, probes, steps: start, replies, route, status_changed } = ready;
+    fn dispatch(&mut self, output: PollOutput) {
+        let PollOutput { cluster, batch, probes, steps: start, replies, route, status_changed } = output;
         if let Some(batch) = batch {
-            self.ports.write(batch);
+            self.ports.write_batch(batch);
         }
         for (target, kind) in probes {
-            self.ports.ask(target, kind);
+            self.ports.request_probe(target, kind);
         }
         for step in start {
-            self.ports.start(step);
+            self.ports.start_step(step);
         }
         if let Some(route) = route {
             self.ports.route(&cluster, route);
         }
         if let (true, Some(status)) = (status_changed, self.fleet.status(&cluster)) {
-            self.ports.publish(&cluster, status);
+            self.ports.publish_status(&cluster, status);
         }
         for (command, reply) in replies {
             self.ports.reply(command, reply);

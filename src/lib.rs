@@ -2,14 +2,14 @@
 //!
 //! [`observe`] probes the clusters and hands observations to the pure `defib_engine`, through the one loop in
 //! [`driver`]. The engine's decisions become durable in the [`journal`] before [`execute`] carries them out.
-//! [`metrics`], [`web`] and [`report`] show them, and [`notify`] sends messages to people. These parts are in crates
-//! beneath this one. Only [`daemon`] and [`cli`] put them together.
+//! [`metrics`], [`web`] and [`report`] show them, and [`notify`] sends notifications. These modules live in lower-level
+//! crates. Only [`daemon`] and [`cli`] combine them.
 
 pub mod cli;
 pub mod compose;
 pub mod daemon;
 pub mod driver;
-pub mod faults;
+pub mod file_checks;
 
 // The tests and the benchmarks reach every part through this crate, as its own modules do.
 pub use defib_base::{

@@ -1,7 +1,7 @@
-//! What was seen before is seen again for nothing: an observation without news takes nothing from the allocator.
+//! Tests that an observation identical to the previous one allocates nothing.
 //!
-//! Most observations of a fleet that is well are such. Left out: how long it takes, and what figures that are kept for
-//! a window take (`tests/bench/engine`); what is judged once a second, for time itself makes news.
+//! Most observations of a healthy fleet are like that. Timing and the cost of windowed metrics are measured in
+//! `tests/bench/engine`. The once-a-second evaluation is not covered, because time alone changes its input.
 
 use std::alloc::System;
 use std::time::Duration;
@@ -17,32 +17,32 @@ use defib_model::vip::VipMode;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
-static COUNTED: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
-/// Of these every answer is kept, for rates and quantiles.
-const KEPT: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::TalosMachine];
+/// The probe kinds whose every result is stored, for rates and quantiles.
+const WINDOWED_KINDS: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::TalosMachine];
 
 fn now(at: MonotonicTime) -> ClockReading {
     ClockReading { mono: at, wall: UnixMs(1_771_286_400_000).after(at.since(MonotonicTime(0))) }
 }
 
-/// Everything that a cluster is asked, with what the model answers.
-fn round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> {
+/// Returns the model's result for every probe of a cluster.
+fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> {
     let (cluster, nodes) = ("prod".to_owned(), NODES.map(str::to_owned));
-    let own = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
-    let asked = ProbeKind::common().flat_map(own);
+    let probes_of = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
+    let probes = ProbeKind::common().flat_map(probes_of);
     model.advance(at);
-    asked
+    probes
         .map(|(target, kind)| {
-            let seen = model.probe(&target, kind).1;
-            Observation { target, path: ProbePath::Direct, kind, sent_at: at, finished_at: at, outcome: seen }
+            let outcome = model.probe(&target, kind).1;
+            Observation { target, path: ProbePath::Direct, kind, sent_at: at, finished_at: at, outcome }
         })
         .collect()
 }
 
 #[test]
-fn what_was_seen_before_takes_nothing_from_the_allocator() {
+fn repeated_observation_does_not_allocate() {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
         enabled_probes: ProbeKind::common().collect(),
@@ -56,20 +56,20 @@ fn what_was_seen_before_takes_nothing_from_the_allocator() {
     let mut last = Vec::new();
     for second in 1..=60 {
         let at = MonotonicTime(second * 1_000);
-        last = round(&mut model, at);
+        last = probe_round(&mut model, at);
         for observation in last.clone() {
             fleet.handle(EngineEvent::Observed(observation), now(at));
         }
         while fleet.poll(now(at)).is_some() {}
     }
     let again = MonotonicTime(60_000) + Duration::from_millis(100);
-    for observation in last.into_iter().filter(|one| !KEPT.contains(&one.kind)) {
+    for observation in last.into_iter().filter(|observation| !WINDOWED_KINDS.contains(&observation.kind)) {
         let (kind, target) = (observation.kind.name(), observation.target.to_string());
         let event = EngineEvent::Observed(Observation { sent_at: again, finished_at: again, ..observation });
-        let counted = Region::new(COUNTED);
+        let region = Region::new(ALLOCATOR);
         fleet.handle(event, now(again));
-        let news = fleet.poll(now(again)).is_some();
-        let taken = counted.change();
-        assert_eq!((news, taken.allocations + taken.reallocations), (false, 0), "{kind} of {target}");
+        let has_output = fleet.poll(now(again)).is_some();
+        let stats = region.change();
+        assert_eq!((has_output, stats.allocations + stats.reallocations), (false, 0), "{kind} of {target}");
     }
 }

@@ -1,5 +1,5 @@
-//! The command line through pipes, as programs and scripts meet it: exit codes, that nothing ever prompts off a
-//! terminal, JSON, and a live daemon behind its socket. No lab: what is watched are ports of the loopback.
+//! Tests the command line through pipes, as scripts use it: exit codes, no prompts without a terminal, JSON output, and
+//! a live daemon behind its socket. Needs no lab: the daemon watches loopback ports.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stderr, reason = "a test reports its figures")]
@@ -58,155 +58,156 @@ mod top;
 #[path = "cli/wait.rs"]
 mod wait;
 
-const DEFIB: &str = env!("CARGO_BIN_EXE_defib");
+const DEFIB_BIN: &str = env!("CARGO_BIN_EXE_defib");
 
-struct Stage {
-    folder: tempfile::TempDir,
+struct CliEnv {
+    dir: tempfile::TempDir,
     port: u16,
 }
 
-impl Stage {
-    fn new() -> Stage {
-        let folder = tempfile::tempdir().unwrap();
+impl CliEnv {
+    fn new() -> CliEnv {
+        let dir = tempfile::tempdir().unwrap();
         let port = reserve_port();
-        let [apiserver, etcd, talos] = [(); 3].map(|()| listens());
+        let [apiserver, etcd, talos] = [(); 3].map(|()| spawn_listener());
         let text = format!(
             "mode: act\njournal: journal\nlisten: 127.0.0.1:{port}\nclusters:\n  - name: prod\n    arm: [restart-kubelet]\n    \
              nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    ports: {{ apiserver: {apiserver}, etcd: {etcd}, talos: {talos} }}\n"
         );
-        std::fs::write(folder.path().join("defib.yaml"), text).unwrap();
-        Stage { folder, port }
+        std::fs::write(dir.path().join("defib.yaml"), text).unwrap();
+        CliEnv { dir, port }
     }
 
-    /// With an outage: its only API server has a closed port.
-    fn in_an_outage() -> Stage {
-        let stage = Stage::new();
-        let text = read(&stage.path("defib.yaml"));
+    /// Creates an environment in an outage: its only API server has a closed port.
+    fn with_outage() -> CliEnv {
+        let env = CliEnv::new();
+        let text = read_file(&env.path("defib.yaml"));
         let (before, after) = text.split_once("apiserver: ").unwrap();
         let (_, after) = after.split_once(',').unwrap();
-        std::fs::write(stage.path("defib.yaml"), format!("{before}apiserver: {},{after}", reserve_port())).unwrap();
-        stage
+        std::fs::write(env.path("defib.yaml"), format!("{before}apiserver: {},{after}", reserve_port())).unwrap();
+        env
     }
 
-    /// Adds lines to its configuration.
-    fn configure(&self, lines: &str) {
-        std::fs::write(self.path("defib.yaml"), read(&self.path("defib.yaml")) + lines).unwrap();
+    /// Appends lines to the configuration.
+    fn append_config(&self, lines: &str) {
+        std::fs::write(self.path("defib.yaml"), read_file(&self.path("defib.yaml")) + lines).unwrap();
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
-    fn journal(&self) -> PathBuf {
+    fn journal_dir(&self) -> PathBuf {
         self.path("journal")
     }
 
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(DEFIB);
-        command.arg("--config").arg(self.path("defib.yaml")).args(arguments).stdin(Stdio::null());
-        // No file and no wish of whoever runs the tests counts.
-        command.env("HOME", self.folder.path()).env_remove("TALOSCONFIG").env_remove("KUBECONFIG");
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(DEFIB_BIN);
+        command.arg("--config").arg(self.path("defib.yaml")).args(args).stdin(Stdio::null());
+        // Isolate the command from the files and environment of the user who runs the tests.
+        command.env("HOME", self.dir.path()).env_remove("TALOSCONFIG").env_remove("KUBECONFIG");
         command.env_remove("CLICOLOR_FORCE");
         command
     }
 
-    /// Its exit code, what it said and what it complained of.
-    fn run(&self, arguments: &[&str]) -> (i32, String, String) {
-        said(self.command(arguments).output().unwrap())
+    /// Runs defib and returns its exit code, stdout and stderr.
+    fn run(&self, args: &[&str]) -> (i32, String, String) {
+        decode_output(self.command(args).output().unwrap())
     }
 
-    fn json(&self, arguments: &[&str]) -> (i32, Value) {
-        let (code, said, complained) = self.run(arguments);
-        let value = serde_json::from_str(&said).unwrap_or_else(|error| panic!("{error}: {said}{complained}"));
+    fn run_json(&self, args: &[&str]) -> (i32, Value) {
+        let (code, stdout, stderr) = self.run(args);
+        let value = serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
         (code, value)
     }
 
-    fn daemon(&self) -> Daemon {
-        // Where the tests run under `nohup`, a daemon would ignore SIGHUP, too.
+    fn start_daemon(&self) -> ChildGuard {
+        // If the tests run under `nohup`, the daemon would inherit an ignored SIGHUP.
         let run = self.command(&["run"]);
         let mut command = Command::new("env");
         command.arg("--default-signal=HUP").arg(run.get_program()).args(run.get_args());
-        let mut daemon = Daemon(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
-        await_that("the socket is there", || {
-            assert!(daemon.0.try_wait().unwrap().is_none(), "{}", daemon.complained());
-            self.journal().join("defib.sock").exists() && self.run(&["status"]).1.contains("defib runs")
+        let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+        wait_until("the socket is there", || {
+            assert!(daemon.0.try_wait().unwrap().is_none(), "{}", daemon.read_stderr());
+            self.journal_dir().join("defib.sock").exists() && self.run(&["status"]).1.contains("defib runs")
         });
         daemon
     }
 
     fn pauses(&self) -> Vec<Value> {
-        let (_, status) = self.json(&["status", "--output", "json"]);
+        let (_, status) = self.run_json(&["status", "--output", "json"]);
         status["clusters"][0]["pauses"].as_array().cloned().unwrap_or_default()
     }
 
     fn readyz(&self) -> String {
-        let ask = || {
+        let request = || {
             let mut stream = std::net::TcpStream::connect(("127.0.0.1", self.port))?;
             write!(stream, "GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).map(|_| answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response).map(|_| response)
         };
-        // Where it is awaited, whoever answers may not be there yet.
-        ask().unwrap_or_else(|error: std::io::Error| error.to_string())
+        // Callers poll this, so the listener may not be up yet.
+        request().unwrap_or_else(|error: std::io::Error| error.to_string())
     }
 }
 
-/// The port of a server that takes connections: without a credential nothing more is known of it.
-fn listens() -> u16 {
+/// Starts a server that only accepts connections, and returns its port. Without a credential, defib learns nothing more
+/// about it.
+fn spawn_listener() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || listener.incoming().for_each(drop));
     port
 }
 
-fn said(output: Output) -> (i32, String, String) {
+fn decode_output(output: Output) -> (i32, String, String) {
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-/// Killed when dropped, so that a failed test leaves none.
-struct Daemon(Child);
+/// A child process that is killed on drop, so that a failed test leaves none behind.
+struct ChildGuard(Child);
 
-impl Daemon {
+impl ChildGuard {
     fn signal(&self, signal: nix::sys::signal::Signal) {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(self.0.id()).unwrap());
         nix::sys::signal::kill(pid, signal).unwrap();
     }
 
-    /// Ends it; how long that took, and how it ended.
-    fn end(mut self) -> (Duration, i32) {
+    /// Sends SIGTERM and returns the time to exit and the exit code.
+    fn terminate(mut self) -> (Duration, i32) {
         let began = Instant::now();
         self.signal(nix::sys::signal::Signal::SIGTERM);
         let code = self.0.wait().unwrap().code().unwrap();
         (began.elapsed(), code)
     }
 
-    fn complained(&mut self) -> String {
+    fn read_stderr(&mut self) -> String {
         let mut text = String::new();
         self.0.stderr.take().unwrap().read_to_string(&mut text).unwrap();
         text
     }
 }
 
-impl Drop for Daemon {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
+fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < Duration::from_secs(30), "not within 30 s: {what}");
+    while !condition() {
+        assert!(began.elapsed() < Duration::from_secs(30), "not within 30 s: {description}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 #[test]
-fn misuse_is_2_and_names_the_way_out() {
-    let stage = Stage::new();
-    let wrong: [(&[&str], &str); 10] = [
+fn usage_errors_exit_with_2_and_give_a_hint() {
+    let env = CliEnv::new();
+    let cases: [(&[&str], &str); 10] = [
         (&["recover"], "--yes"),
         (&["recover", "--output", "json"], "--yes"),
         (&["recover", "--yes", "--pass-limits"], "--confirm"),
@@ -218,17 +219,17 @@ fn misuse_is_2_and_names_the_way_out() {
         (&["pause", "--reason", " ", "--for", "1h"], "write a reason"),
         (&["explain", "staging"], "it has prod"),
     ];
-    for (arguments, way_out) in wrong {
-        let (code, said, complained) = stage.run(arguments);
-        assert_eq!((code, said.as_str()), (2, ""), "{arguments:?}: {complained}");
-        assert!(complained.contains(way_out), "{arguments:?}: {complained}");
+    for (args, hint) in cases {
+        let (code, stdout, stderr) = env.run(args);
+        assert_eq!((code, stdout.as_str()), (2, ""), "{args:?}: {stderr}");
+        assert!(stderr.contains(hint), "{args:?}: {stderr}");
     }
-    assert!(!stage.journal().exists(), "misuse begins nothing");
+    assert!(!env.journal_dir().exists(), "misuse begins nothing");
 }
 
 #[test]
 fn help_has_examples_for_every_command() {
-    let stage = Stage::new();
+    let env = CliEnv::new();
     for command in [
         "check",
         "run",
@@ -247,103 +248,103 @@ fn help_has_examples_for_every_command() {
         "init",
         "credentials",
     ] {
-        let (code, said, _) = stage.run(&[command, "--help"]);
-        assert!(code == 0 && said.contains("Examples:"), "{command}: {said}");
-        assert!(stage.run(&["completions", "bash"]).1.contains(command), "{command} is completed");
+        let (code, stdout, _) = env.run(&[command, "--help"]);
+        assert!(code == 0 && stdout.contains("Examples:"), "{command}: {stdout}");
+        assert!(env.run(&["completions", "bash"]).1.contains(command), "{command} is completed");
     }
 }
 
 #[test]
-fn without_a_daemon_commands_say_so_with_4() {
-    let stage = Stage::new();
-    for arguments in [&["pause", "--reason", "racks", "--for", "1h"][..], &["resume"], &["status"]] {
-        let (code, _, complained) = stage.run(arguments);
-        assert_eq!(code, 4, "{arguments:?}: {complained}");
-        assert!(complained.contains("defib run"), "{complained}");
+fn commands_exit_with_4_without_a_daemon() {
+    let env = CliEnv::new();
+    for args in [&["pause", "--reason", "racks", "--for", "1h"][..], &["resume"], &["status"]] {
+        let (code, _, stderr) = env.run(args);
+        assert_eq!(code, 4, "{args:?}: {stderr}");
+        assert!(stderr.contains("defib run"), "{stderr}");
     }
-    let (code, _, complained) = stage.run(&["explain"]);
+    let (code, _, stderr) = env.run(&["explain"]);
     assert_eq!(code, 4);
-    assert!(complained.contains("seen once") && !complained.contains("ignores"), "{complained}");
-    let (_, _, complained) = stage.run(&["explain", "--playbook", "restart-kubelet", "--node", "cp1"]);
-    assert!(complained.contains("recover --dry-run --playbook restart-kubelet --node cp1\n"), "{complained}");
+    assert!(stderr.contains("seen once") && !stderr.contains("ignores"), "{stderr}");
+    let (_, _, stderr) = env.run(&["explain", "--playbook", "restart-kubelet", "--node", "cp1"]);
+    assert!(stderr.contains("recover --dry-run --playbook restart-kubelet --node cp1\n"), "{stderr}");
 }
 
 #[test]
-fn a_pause_is_in_force_when_the_command_returns_and_outlives_the_daemon() {
-    let stage = Stage::new();
-    let daemon = stage.daemon();
-    let mode = std::fs::metadata(stage.journal().join("defib.sock")).unwrap().permissions().mode();
+fn pause_is_active_when_the_command_returns() {
+    let env = CliEnv::new();
+    let daemon = env.start_daemon();
+    let mode = std::fs::metadata(env.journal_dir().join("defib.sock")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    assert!(stage.pauses().is_empty());
-    let (code, said, complained) = stage.run(&["pause", "--reason", "moving racks", "--for", "1h"]);
-    assert_eq!(code, 0, "{said}{complained}");
-    let pauses = stage.pauses();
+    assert!(env.pauses().is_empty());
+    let (code, stdout, stderr) = env.run(&["pause", "--reason", "moving racks", "--for", "1h"]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    let pauses = env.pauses();
     assert_eq!(pauses[0]["reason"], "moving racks");
     assert!(pauses[0]["by"].as_str().unwrap().contains('@') && pauses[0]["until_ms"].is_i64(), "{pauses:?}");
     for command in ["status", "explain"] {
-        let told = stage.run(&[command]).1;
-        assert!(told.split_whitespace().collect::<Vec<_>>().join(" ").contains("moving racks"), "{told}");
+        let stdout = env.run(&[command]).1;
+        assert!(stdout.split_whitespace().collect::<Vec<_>>().join(" ").contains("moving racks"), "{stdout}");
     }
-    assert_eq!(stage.run(&["pause", "--reason", "x", "--for", "8d"]).0, 3, "longer than a pause may last");
+    assert_eq!(env.run(&["pause", "--reason", "x", "--for", "8d"]).0, 3, "longer than a pause may last");
 
-    let (code, answer) = stage.json(&["resume", "--output", "json"]);
-    assert_eq!((code, answer["answer"].as_str()), (0, Some("done")));
-    assert!(stage.pauses().is_empty());
-    let (code, answer) = stage.json(&["resume", "--output", "json"]);
-    assert_eq!((code, answer["answer"].as_str()), (0, Some("nothing")));
+    let (code, response) = env.run_json(&["resume", "--output", "json"]);
+    assert_eq!((code, response["answer"].as_str()), (0, Some("done")));
+    assert!(env.pauses().is_empty());
+    let (code, response) = env.run_json(&["resume", "--output", "json"]);
+    assert_eq!((code, response["answer"].as_str()), (0, Some("nothing")));
 
-    std::fs::write(stage.journal().join("pause"), "by hand\n").unwrap();
-    await_that("the pause file is heeded", || stage.pauses().first().is_some_and(|pause| pause["reason"] == "by hand"));
-    std::fs::remove_file(stage.journal().join("pause")).unwrap();
-    await_that("its end is heeded", || stage.pauses().is_empty());
+    std::fs::write(env.journal_dir().join("pause"), "by hand\n").unwrap();
+    wait_until("the pause file is heeded", || env.pauses().first().is_some_and(|pause| pause["reason"] == "by hand"));
+    std::fs::remove_file(env.journal_dir().join("pause")).unwrap();
+    wait_until("its end is heeded", || env.pauses().is_empty());
     drop(daemon);
 }
 
 #[test]
-fn sigterm_ends_it_soon_and_a_killed_daemons_socket_is_replaced() {
-    let stage = Stage::new();
-    let daemon = stage.daemon();
+fn sigterm_exits_promptly_and_a_stale_socket_is_replaced() {
+    let env = CliEnv::new();
+    let daemon = env.start_daemon();
     daemon.signal(nix::sys::signal::Signal::SIGKILL);
     drop(daemon);
-    assert!(stage.journal().join("defib.sock").exists(), "a killed daemon leaves its socket");
-    assert_eq!(stage.run(&["resume"]).0, 4);
-    let daemon = stage.daemon();
-    let (took, code) = daemon.end();
+    assert!(env.journal_dir().join("defib.sock").exists(), "a killed daemon leaves its socket");
+    assert_eq!(env.run(&["resume"]).0, 4);
+    let daemon = env.start_daemon();
+    let (took, code) = daemon.terminate();
     assert_eq!(code, 0);
     nightly_time_limit(took, Duration::from_secs(2));
-    assert!(!stage.journal().join("defib.sock").exists());
+    assert!(!env.journal_dir().join("defib.sock").exists());
 }
 
-/// An exchange with the listener: head and body of the answer.
-fn exchange(stage: &Stage, request: &str) -> String {
-    exchange_at(stage.port, request)
+/// Sends a raw HTTP request to the daemon and returns the head and body of the response.
+fn http_exchange(env: &CliEnv, request: &str) -> String {
+    http_exchange_at(env.port, request)
 }
 
-/// The same with another listener of this host.
-fn exchange_at(port: u16, request: &str) -> String {
+/// Like [`http_exchange`], for any loopback port.
+fn http_exchange_at(port: u16, request: &str) -> String {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    // Who is not served may find the connection reset.
-    let _ = stream.read_to_string(&mut answer);
-    answer
+    let mut response = String::new();
+    // A client that is not served may get a connection reset.
+    let _ = stream.read_to_string(&mut response);
+    response
 }
 
 #[test]
-fn the_dashboard_shows_to_all_and_obeys_who_came_by_the_users_link() {
-    let stage = Stage::new();
-    let daemon = stage.daemon();
-    let host = format!("127.0.0.1:{}", stage.port);
+fn dashboard_is_public_but_commands_need_a_login_link() {
+    let env = CliEnv::new();
+    let daemon = env.start_daemon();
+    let host = format!("127.0.0.1:{}", env.port);
     let get = |path: &str, cookie: &str| {
-        exchange(
-            &stage,
+        http_exchange(
+            &env,
             &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\nConnection: close\r\n\r\n"),
         )
     };
     let post = |body: &str, cookie: &str| {
         let length = body.len();
-        exchange(
-            &stage,
+        http_exchange(
+            &env,
             &format!(
                 "POST /clusters/prod/pause HTTP/1.1\r\nHost: {host}\r\nOrigin: http://{host}\r\nCookie: {cookie}\r\n\
              Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
@@ -358,8 +359,8 @@ fn the_dashboard_shows_to_all_and_obeys_who_came_by_the_users_link() {
         get(&format!("/assets/page.{style}"), "").contains("immutable") && page.contains("cache-control: no-store")
     );
 
-    let (code, link, complained) = stage.run(&["dashboard"]);
-    assert_eq!(code, 0, "{complained}");
+    let (code, link, stderr) = env.run(&["dashboard"]);
+    assert_eq!(code, 0, "{stderr}");
     let path = link.trim().strip_prefix(&format!("http://{host}")).unwrap();
     let opened = get(path, "");
     let cookie = opened.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap().split(';').next().unwrap();
@@ -371,193 +372,197 @@ fn the_dashboard_shows_to_all_and_obeys_who_came_by_the_users_link() {
         "the token alone"
     );
     assert!(post("reason=x&for=1h&number=1&token=0", cookie).starts_with("HTTP/1.1 403"), "the cookie alone");
-    let packed = |cookie: &str| {
-        let mut stream = std::net::TcpStream::connect(("127.0.0.1", stage.port)).unwrap();
-        let asks = "Accept-Encoding: gzip\r\nConnection: close";
-        write!(stream, "GET /clusters/prod HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n{asks}\r\n\r\n").unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
-        String::from_utf8_lossy(&answer).contains("content-encoding: gzip")
+    let is_compressed = |cookie: &str| {
+        let mut stream = std::net::TcpStream::connect(("127.0.0.1", env.port)).unwrap();
+        let headers = "Accept-Encoding: gzip\r\nConnection: close";
+        write!(stream, "GET /clusters/prod HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n{headers}\r\n\r\n").unwrap();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        String::from_utf8_lossy(&response).contains("content-encoding: gzip")
     };
-    assert!(!packed(cookie), "the length of what is packed would tell of the token");
-    assert_eq!(stage.pauses().len(), 0);
+    assert!(!is_compressed(cookie), "the length of what is packed would tell of the token");
+    assert_eq!(env.pauses().len(), 0);
     assert!(post(&format!("reason=x&for=1h&number=1&token={token}"), cookie).starts_with("HTTP/1.1 303"));
-    let by = stage.pauses()[0]["by"].as_str().unwrap().to_owned();
+    let by = env.pauses()[0]["by"].as_str().unwrap().to_owned();
     assert!(by.ends_with(" on the dashboard"), "{by}");
     drop(daemon);
 }
 
 #[test]
 fn a_second_daemon_is_refused_and_the_first_is_named() {
-    let stage = Stage::new();
-    let daemon = stage.daemon();
+    let env = CliEnv::new();
+    let daemon = env.start_daemon();
     let pid = daemon.0.id().to_string();
-    let (code, _, complained) = stage.run(&["run"]);
+    let (code, _, stderr) = env.run(&["run"]);
     assert_eq!(code, 3);
-    assert!(complained.contains(&pid), "{complained}");
+    assert!(stderr.contains(&pid), "{stderr}");
 }
 
 #[test]
-fn recover_that_sees_nothing_cannot_tell_with_a_daemon_and_without() {
-    let stage = Stage::new();
-    let (code, ended) = stage.json(&["recover", "--dry-run", "--wait", "1s", "--output", "json"]);
-    assert_eq!((code, ended["result"].as_str()), (4, Some("cannot-tell")), "{ended}");
-    let _daemon = stage.daemon();
-    let (code, ended) = stage.json(&["recover", "--yes", "--output", "json"]);
-    assert_eq!((code, ended["result"].as_str()), (4, Some("cannot-tell")), "{ended}");
-    let (_, history) = stage.json(&["history", "--output", "json"]);
+fn recover_without_observations_cannot_tell_with_or_without_a_daemon() {
+    let env = CliEnv::new();
+    let (code, result) = env.run_json(&["recover", "--dry-run", "--wait", "1s", "--output", "json"]);
+    assert_eq!((code, result["result"].as_str()), (4, Some("cannot-tell")), "{result}");
+    let _daemon = env.start_daemon();
+    let (code, result) = env.run_json(&["recover", "--yes", "--output", "json"]);
+    assert_eq!((code, result["result"].as_str()), (4, Some("cannot-tell")), "{result}");
+    let (_, history) = env.run_json(&["history", "--output", "json"]);
     assert_eq!(history["intents"], serde_json::json!([]));
 }
 
 #[test]
-fn rows_that_are_not_understood_are_named_by_number() {
-    let stage = Stage::new();
-    stage.daemon().end();
-    let before = stage.json(&["history", "--output", "json"]).1["records"].as_array().unwrap().clone();
+fn unparsable_rows_are_reported_by_sequence_number() {
+    let env = CliEnv::new();
+    env.start_daemon().terminate();
+    let before = env.run_json(&["history", "--output", "json"]).1["records"].as_array().unwrap().clone();
     let newest = before.last().unwrap()["seq"].as_i64().unwrap();
-    let journal = rusqlite::Connection::open(stage.journal().join("journal.sqlite")).unwrap();
+    let journal = rusqlite::Connection::open(env.journal_dir().join("journal.sqlite")).unwrap();
     journal.execute("UPDATE record SET body = '{' WHERE seq = ?1", [newest]).unwrap();
     drop(journal);
     for output in ["text", "json"] {
-        let (code, _, complained) = stage.run(&["history", "--output", output]);
-        let named = format!("were not understood: 1 of `record` (seq {newest})");
-        assert!(code == 0 && complained.contains(&named), "{output}: {complained}");
-        assert!(complained.contains(stage.journal().to_str().unwrap()), "{output}: {complained}");
+        let (code, _, stderr) = env.run(&["history", "--output", output]);
+        let expected = format!("were not understood: 1 of `record` (seq {newest})");
+        assert!(code == 0 && stderr.contains(&expected), "{output}: {stderr}");
+        assert!(stderr.contains(env.journal_dir().to_str().unwrap()), "{output}: {stderr}");
     }
 }
 
 #[test]
-fn every_playbook_is_accounted_for_where_all_is_asked_for() {
-    let stage = Stage::new();
+fn all_flag_lists_every_playbook() {
+    let env = CliEnv::new();
     let names = |list: &Value| -> Vec<String> {
-        let each = list["playbooks"].as_array().unwrap().iter();
-        each.map(|one| one["name"].as_str().unwrap().to_owned()).collect()
+        let playbooks = list["playbooks"].as_array().unwrap().iter();
+        playbooks.map(|playbook| playbook["name"].as_str().unwrap().to_owned()).collect()
     };
-    let shipped = names(&stage.json(&["playbook", "list", "--output", "json"]).1);
+    let shipped = names(&env.run_json(&["playbook", "list", "--output", "json"]).1);
     assert!(shipped.len() > 5, "{shipped:?}");
-    for (more, way_out) in [(&[][..], "--dry-run"), (&["--yes"], "--yes")] {
-        let (code, said, complained) = stage.run(&[&["recover", "--all"], more].concat());
-        assert!(code == 2 && said.is_empty() && complained.contains(way_out), "{complained}");
+    for (extra_args, hint) in [(&[][..], "--dry-run"), (&["--yes"], "--yes")] {
+        let (code, stdout, stderr) = env.run(&[&["recover", "--all"], extra_args].concat());
+        assert!(code == 2 && stdout.is_empty() && stderr.contains(hint), "{stderr}");
     }
-    let _daemon = stage.daemon();
+    let _daemon = env.start_daemon();
     for command in [&["explain"][..], &["recover", "--dry-run"]] {
-        let asked = |more: &[&'static str]| [command, more].concat();
-        let (_, told, _) = stage.run(&asked(&["--all"]));
-        let (_, document) = stage.json(&asked(&["--all", "--output", "json"]));
+        let with_args = |extra_args: &[&'static str]| [command, extra_args].concat();
+        let (_, stdout, _) = env.run(&with_args(&["--all"]));
+        let (_, document) = env.run_json(&with_args(&["--all", "--output", "json"]));
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &shipped {
-            let told = told.split_whitespace().collect::<Vec<_>>().join(" ");
-            let line = told.split_once(&format!("{name} on cp1: "));
+            let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            let line = stdout.split_once(&format!("{name} on cp1: "));
             let line = line.map(|(_, line)| line.chars().take(70).collect::<String>());
-            assert!(line.is_some_and(|line| line.contains(" is not open")), "{command:?} {name}: {told}");
+            assert!(line.is_some_and(|line| line.contains(" is not open")), "{command:?} {name}: {stdout}");
             let plan = plans.iter().find(|plan| plan["playbook"] == name.as_str() && plan["node"] == "cp1");
             assert!(plan.is_some_and(|plan| plan["holds"][0]["check"] == "when"), "{command:?} {name}: {document:#}");
         }
-        let (_, told, _) = stage.run(&asked(&[]));
-        let left_out = format!("{} other playbooks and nodes are hidden: --all", shipped.len());
-        assert!(told.contains(&left_out) && !told.contains("restart-kubelet on cp1"), "{command:?}: {told}");
-        let (_, told, _) = stage.run(&asked(&["--playbook", "restart-kubelet"]));
-        assert!(told.contains("BLOCKED  restart-kubelet on cp1") && !told.contains("--all"), "{command:?}: {told}");
+        let (_, stdout, _) = env.run(&with_args(&[]));
+        let hidden_note = format!("{} other playbooks and nodes are hidden: --all", shipped.len());
+        assert!(stdout.contains(&hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
+        let (_, stdout, _) = env.run(&with_args(&["--playbook", "restart-kubelet"]));
+        assert!(
+            stdout.contains("BLOCKED  restart-kubelet on cp1") && !stdout.contains("--all"),
+            "{command:?}: {stdout}"
+        );
     }
 }
 
-/// A journal that cannot be used: one line, observe-only, told by `/readyz`.
-fn observes_only(stage: &Stage, mut command: Command, why: &str) {
+/// Asserts that a daemon with an unusable journal logs that once, only observes, and reports it at `/readyz`.
+fn assert_observe_only(env: &CliEnv, mut command: Command, reason: &str) {
     let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut daemon = Daemon(child);
-    await_that("readyz tells", || {
-        assert!(daemon.0.try_wait().unwrap().is_none(), "it ended: {}", daemon.complained());
-        stage.readyz().contains("observing only")
+    let mut daemon = ChildGuard(child);
+    wait_until("readyz tells", || {
+        assert!(daemon.0.try_wait().unwrap().is_none(), "it ended: {}", daemon.read_stderr());
+        env.readyz().contains("observing only")
     });
-    assert!(stage.readyz().contains(why), "{}", stage.readyz());
+    assert!(env.readyz().contains(reason), "{}", env.readyz());
     daemon.signal(nix::sys::signal::Signal::SIGTERM);
-    let complained = daemon.complained();
-    assert_eq!(complained.matches("observing only").count(), 1, "{complained}");
+    let stderr = daemon.read_stderr();
+    assert_eq!(stderr.matches("observing only").count(), 1, "{stderr}");
     assert!(daemon.0.wait().unwrap().success());
 }
 
 #[test]
-fn a_journal_whose_folder_cannot_be_made_or_that_is_damaged_costs_only_the_acting() {
-    let stage = Stage::new();
-    std::fs::write(stage.journal(), "a file where a folder should be").unwrap();
-    observes_only(&stage, stage.command(&["run"]), "cannot create folder");
-    std::fs::remove_file(stage.journal()).unwrap();
-    std::fs::create_dir(stage.journal()).unwrap();
+fn uncreatable_or_corrupt_journal_only_disables_actions() {
+    let env = CliEnv::new();
+    std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
+    assert_observe_only(&env, env.command(&["run"]), "cannot create folder");
+    std::fs::remove_file(env.journal_dir()).unwrap();
+    std::fs::create_dir(env.journal_dir()).unwrap();
     let damaged = vec![0x5a; 20_000];
-    std::fs::write(stage.journal().join("journal.sqlite"), &damaged).unwrap();
-    observes_only(&stage, stage.command(&["run"]), "journal.sqlite");
-    assert_eq!(std::fs::read(stage.journal().join("journal.sqlite")).unwrap(), damaged, "it is left as it was");
+    std::fs::write(env.journal_dir().join("journal.sqlite"), &damaged).unwrap();
+    assert_observe_only(&env, env.command(&["run"]), "journal.sqlite");
+    assert_eq!(std::fs::read(env.journal_dir().join("journal.sqlite")).unwrap(), damaged, "it is left as it was");
 }
 
 #[test]
-fn a_journal_that_is_mended_is_taken_up_again() {
-    let stage = Stage::new();
-    std::fs::write(stage.journal(), "a file where a folder should be").unwrap();
-    let child = stage.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let mut daemon = Daemon(child);
-    await_that("it observes only", || stage.readyz().contains("observing only"));
-    let (code, _, complained) = stage.run(&["pause", "--reason", "racks", "--for", "1h"]);
-    assert_eq!(code, 4, "nothing durable can be promised: {complained}");
-    std::fs::remove_file(stage.journal()).unwrap();
-    await_that("it keeps a journal", || {
+fn repaired_journal_is_reopened() {
+    let env = CliEnv::new();
+    std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
+    let child = env.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut daemon = ChildGuard(child);
+    wait_until("it observes only", || env.readyz().contains("observing only"));
+    let (code, _, stderr) = env.run(&["pause", "--reason", "racks", "--for", "1h"]);
+    assert_eq!(code, 4, "nothing durable can be promised: {stderr}");
+    std::fs::remove_file(env.journal_dir()).unwrap();
+    wait_until("it keeps a journal", || {
         assert!(daemon.0.try_wait().unwrap().is_none(), "it starts itself anew, as the same process");
-        stage.run(&["pause", "--reason", "racks", "--for", "1h"]).0 == 0
+        env.run(&["pause", "--reason", "racks", "--for", "1h"]).0 == 0
     });
-    assert!(!stage.readyz().contains("observing only"), "{}", stage.readyz());
-    assert_eq!(daemon.end().1, 0);
+    assert!(!env.readyz().contains("observing only"), "{}", env.readyz());
+    assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
-fn a_full_and_a_read_only_disk_cost_only_the_acting() {
-    let stage = Stage::new();
-    std::fs::create_dir(stage.journal()).unwrap();
+fn full_or_read_only_disk_only_disables_actions() {
+    let env = CliEnv::new();
+    std::fs::create_dir(env.journal_dir()).unwrap();
     let mounted = |options: &str| {
-        // A mount namespace of its own: the mount goes with the process.
+        // Use a private mount namespace, so that the mount disappears with the process.
         let script = format!("mount -t tmpfs -o {options} none \"$1\" && exec \"$2\" --config \"$3\" run");
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", &script, "sh"]);
-        command.arg(stage.journal()).arg(DEFIB).arg(stage.path("defib.yaml")).stdin(Stdio::null());
+        command.arg(env.journal_dir()).arg(DEFIB_BIN).arg(env.path("defib.yaml")).stdin(Stdio::null());
         command
     };
     if !has_root() {
         return;
     }
-    observes_only(&stage, mounted("size=8k"), "journal");
-    observes_only(&stage, mounted("ro,size=1m"), "journal");
+    assert_observe_only(&env, mounted("size=8k"), "journal");
+    assert_observe_only(&env, mounted("ro,size=1m"), "journal");
 }
 
 #[test]
 fn playbooks_are_listed_shown_and_linted() {
-    let stage = Stage::new();
-    let (code, list) = stage.json(&["playbook", "list", "--output", "json"]);
+    let env = CliEnv::new();
+    let (code, list) = env.run_json(&["playbook", "list", "--output", "json"]);
     assert_eq!(code, 0);
-    let listed = list["playbooks"].as_array().unwrap().iter().find(|one| one["name"] == "restart-kubelet").unwrap();
+    let listed =
+        list["playbooks"].as_array().unwrap().iter().find(|playbook| playbook["name"] == "restart-kubelet").unwrap();
     assert_eq!(listed["armed"], serde_json::json!(["prod"]));
-    let (code, text, _) = stage.run(&["playbook", "show", "restart-kubelet"]);
+    let (code, text, _) = env.run(&["playbook", "show", "restart-kubelet"]);
     assert!(
         code == 0 && text.starts_with("# Proof: it ended its outage on a real etcd, kubelet or API server: "),
         "{text}"
     );
     assert!(text.contains("\n# Restart a kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");
-    let (code, _, complained) = stage.run(&["playbook", "show", "restart-kubelt"]);
-    assert!(code == 2 && complained.contains("did you mean \"restart-kubelet\""), "{complained}");
-    let (code, schema) = stage.json(&["playbook", "schema"]);
+    let (code, _, stderr) = env.run(&["playbook", "show", "restart-kubelt"]);
+    assert!(code == 2 && stderr.contains("did you mean \"restart-kubelet\""), "{stderr}");
+    let (code, schema) = env.run_json(&["playbook", "schema"]);
     assert!(code == 0 && schema["properties"]["when"].is_object(), "{schema}");
 
-    std::fs::write(stage.path("one.yaml"), text.replace("service: kubelet", "service: etcd")).unwrap();
-    std::fs::write(stage.path("two.yaml"), text.replace("name: restart-kubelet", "name: two")).unwrap();
-    std::fs::write(stage.path("three.yaml"), text.replace("name: restart-kubelet", "name: three")).unwrap();
-    let files = ["one.yaml", "two.yaml", "three.yaml"].map(|name| stage.path(name));
-    let (code, said, complained) = said(stage.command(&["playbook", "lint"]).args(&files).output().unwrap());
-    assert!(code == 2 && said.is_empty(), "{said}");
-    assert!(complained.contains(":33: service \"etcd\" is not one of kubelet"), "{complained}");
-    assert!(complained.contains("three and two both answer apiserver-down, and nothing says"), "{complained}");
-    let (code, _, complained) = stage.run(&["playbook", "lint", files[1].to_str().unwrap()]);
-    assert!(code == 0 && complained.contains("two and restart-kubelet both answer apiserver-down"), "{complained}");
-    let (code, said, _) = stage.run(&["playbook", "lint"]);
-    assert!(code == 0 && said.starts_with("nothing is wrong: 0 own playbooks"), "{said}");
+    std::fs::write(env.path("one.yaml"), text.replace("service: kubelet", "service: etcd")).unwrap();
+    std::fs::write(env.path("two.yaml"), text.replace("name: restart-kubelet", "name: two")).unwrap();
+    std::fs::write(env.path("three.yaml"), text.replace("name: restart-kubelet", "name: three")).unwrap();
+    let files = ["one.yaml", "two.yaml", "three.yaml"].map(|name| env.path(name));
+    let (code, stdout, stderr) = decode_output(env.command(&["playbook", "lint"]).args(&files).output().unwrap());
+    assert!(code == 2 && stdout.is_empty(), "{stdout}");
+    assert!(stderr.contains(":33: service \"etcd\" is not one of kubelet"), "{stderr}");
+    assert!(stderr.contains("three and two both answer apiserver-down, and nothing says"), "{stderr}");
+    let (code, _, stderr) = env.run(&["playbook", "lint", files[1].to_str().unwrap()]);
+    assert!(code == 0 && stderr.contains("two and restart-kubelet both answer apiserver-down"), "{stderr}");
+    let (code, stdout, _) = env.run(&["playbook", "lint"]);
+    assert!(code == 0 && stdout.starts_with("nothing is wrong: 0 own playbooks"), "{stdout}");
 }
 
-fn read(file: &Path) -> String {
+fn read_file(file: &Path) -> String {
     std::fs::read_to_string(file).unwrap()
 }

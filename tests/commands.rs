@@ -1,7 +1,7 @@
-//! Every command that defib prints, or that a document gives, is judged by its real program.
+//! Validates every command that defib prints, or that a document gives, against its real binary.
 //!
-//! Each runs in namespaces of its own, against a closed port of the loopback. The only error allowed is *no
-//! connection*. It needs root. `tests/e2e` runs those that change nothing on a real cluster.
+//! Each command runs in its own namespaces, against a closed loopback port. The only error allowed is *no connection*.
+//! Requires root. `tests/e2e` runs the read-only commands on a real cluster.
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
@@ -17,13 +17,13 @@ mod shell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use room::Room;
+use room::CommandSandbox;
 
-/// Most programs wait for their connection, so more run at once than there are processors.
-const AT_ONCE: usize = 4;
+/// Most binaries wait for their connection, so more run at once than there are CPUs.
+const CONCURRENCY: usize = 4;
 
-/// How each program says that it found nobody to talk to.
-const NO_CONNECTION: [(&str, &[&str]); 8] = [
+/// The message with which each binary reports a failed connection.
+const CONNECTION_ERRORS: [(&str, &[&str]); 8] = [
     ("talosctl", &["connection refused"]),
     ("kubectl", &["connection refused", "was refused"]),
     ("kubeadm", &["connection refused"]),
@@ -35,67 +35,67 @@ const NO_CONNECTION: [(&str, &[&str]); 8] = [
 ];
 
 /// Whether a word has a URL whose host is an IPv6 address without brackets. Not every version of kubectl rejects that.
-fn has_bare_ipv6_host(word: &str) -> bool {
-    let mut hosts = word.split("://").skip(1).filter_map(|rest| rest.split(['/', ',']).next());
+fn has_bare_ipv6_host(arg: &str) -> bool {
+    let mut hosts = arg.split("://").skip(1).filter_map(|rest| rest.split(['/', ',']).next());
     hosts.any(|host| !host.starts_with('[') && host.matches(':').count() > 1)
 }
 
-/// Why a command is wrong.
-fn judge(room: &Room, words: &[String]) -> Result<(), String> {
-    let program = words[0].as_str();
+/// Validates a command, and returns why it is wrong.
+fn validate(sandbox: &CommandSandbox, args: &[String]) -> Result<(), String> {
+    let program = args[0].as_str();
     if listed::PROGRAMS.contains(&program) {
-        return listed::judge(words);
+        return listed::validate(args);
     }
-    if let Some(url) = words.iter().find(|word| has_bare_ipv6_host(word)) {
+    if let Some(url) = args.iter().find(|arg| has_bare_ipv6_host(arg)) {
         return Err(format!("{url}: an IPv6 address in a URL needs brackets"));
     }
-    let (code, said) = room.run(words);
-    let unconnected = NO_CONNECTION
+    let (code, output) = sandbox.run(args);
+    let unconnected = CONNECTION_ERRORS
         .iter()
-        .filter(|(of, _)| *of == program)
-        .flat_map(|(_, words)| *words)
-        .any(|words| said.contains(words));
+        .filter(|(name, _)| *name == program)
+        .flat_map(|(_, messages)| *messages)
+        .any(|message| output.contains(message));
     match (program, code) {
         (_, 0) => Ok(()),
         // No line matches.
         ("grep", 1) => Ok(()),
         _ if unconnected => Ok(()),
-        _ => Err(format!("exit code {code}: {}", said.trim())),
+        _ => Err(format!("exit code {code}: {}", output.trim())),
     }
 }
 
 #[test]
-fn every_printed_command_passes_its_judge() {
+fn every_printed_command_is_accepted_by_its_binary() {
     if !defib_harness::has_root() {
         return;
     }
     let mut calls = BTreeMap::new();
-    for (line, place) in printed::all() {
-        calls.extend(shell::calls(&line).into_iter().map(|words| (words, place.clone())));
+    for (line, origin) in printed::all_commands() {
+        calls.extend(shell::parse_calls(&line).into_iter().map(|args| (args, origin.clone())));
     }
-    let programs: BTreeSet<&str> = calls.keys().map(|words| words[0].as_str()).collect();
+    let programs: BTreeSet<&str> = calls.keys().map(|args| args[0].as_str()).collect();
     let unused: Vec<_> = printed::PROGRAMS.iter().filter(|program| !programs.contains(**program)).collect();
     assert!(unused.is_empty(), "no command was found for {unused:?}");
 
-    let (room, left, wrong) = (Room::new(), Mutex::new(calls.iter()), Mutex::new(Vec::new()));
-    let work = || {
-        for (words, place) in std::iter::from_fn(|| left.lock().unwrap().next()) {
-            if let Err(why) = judge(&room, words) {
-                wrong.lock().unwrap().push(format!("{place}: {}\n    {why}", words.join(" ")));
+    let (sandbox, pending, failures) = (CommandSandbox::new(), Mutex::new(calls.iter()), Mutex::new(Vec::new()));
+    let worker = || {
+        for (args, origin) in std::iter::from_fn(|| pending.lock().unwrap().next()) {
+            if let Err(error) = validate(&sandbox, args) {
+                failures.lock().unwrap().push(format!("{origin}: {}\n    {error}", args.join(" ")));
             }
         }
     };
-    std::thread::scope(|scope| (0..AT_ONCE).for_each(|_| drop(scope.spawn(work))));
-    let wrong = wrong.into_inner().unwrap();
-    assert!(wrong.is_empty(), "{} of {} commands\n{}", wrong.len(), calls.len(), wrong.join("\n"));
+    std::thread::scope(|scope| (0..CONCURRENCY).for_each(|_| drop(scope.spawn(worker))));
+    let failures = failures.into_inner().unwrap();
+    assert!(failures.is_empty(), "{} of {} commands\n{}", failures.len(), calls.len(), failures.join("\n"));
 }
 
 #[test]
-fn a_mistake_on_purpose_fails() {
+fn deliberately_wrong_commands_fail() {
     if !defib_harness::has_root() {
         return;
     }
-    let room = Room::new();
+    let sandbox = CommandSandbox::new();
     let flags = printed::PROGRAMS.map(|program| format!("{program} --no-such-flag"));
     let others = [
         "talosctl -n 127.0.0.1 logs etcd --last 5",
@@ -111,6 +111,6 @@ fn a_mistake_on_purpose_fails() {
         "ha-manager set vm:101 --state running",
     ];
     let lines = flags.iter().map(String::as_str).chain(others);
-    let passed: Vec<_> = lines.filter(|line| judge(&room, &shell::calls(line)[0]).is_ok()).collect();
+    let passed: Vec<_> = lines.filter(|line| validate(&sandbox, &shell::parse_calls(line)[0]).is_ok()).collect();
     assert!(passed.is_empty(), "{passed:#?}");
 }

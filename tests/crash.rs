@@ -1,9 +1,9 @@
-//! kill −9 on a real journal: at the two borders that matter most, between a reservation and its step and between a
-//! step and its outcome, and (`boundaries`) before and after every batch. Whatever the program was doing, the next
-//! start repeats nothing and refills nothing.
+//! kill −9 on a real journal: at the two boundaries that matter most, between a reservation and its step and between a
+//! step and its outcome, and (`boundaries`) before and after every batch. Whatever defib was doing, the next start
+//! repeats no step and resets no limit.
 //!
-//! Each case runs this test program again as a child with the real driver, engine and journal, in virtual time, and
-//! lets the child kill itself. A call is one line in a file, written to the disk before anything else happens.
+//! Each case re-runs this test binary as a child with the real driver, engine and journal, in virtual time, and lets
+//! the child kill itself. Each call is one line in a file, synced to disk before anything else happens.
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stdout, reason = "a child tells its parent what it found")]
@@ -20,7 +20,7 @@ use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use defib::driver::{Driver, Ports};
+use defib::driver::{EngineDriver, EnginePorts};
 use defib::journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
 use defib_engine::action::ActionClass;
 use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
@@ -42,46 +42,46 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 const BASE_MS: i64 = 1_700_000_000_000;
 
 #[derive(Clone, Copy, PartialEq)]
-enum CrashAt {
+enum CrashPoint {
     Nowhere,
-    /// The reservation is on the disk, the engine has not been told.
+    /// The reservation is on disk, and the engine has not been notified.
     Durable,
     /// The step was carried out, its outcome is not written.
     Started,
     /// The batch of this number, from 1, is about to be handed to the journal.
     Before(u64),
-    /// It is on the disk, the engine has not been told.
+    /// The batch of this number is on disk, and the engine has not been notified.
     After(u64),
 }
 
-impl CrashAt {
-    fn named(name: &str) -> CrashAt {
+impl CrashPoint {
+    fn parse(name: &str) -> CrashPoint {
         let number = |digits: &str| digits.parse().unwrap();
         match name.split_once(':') {
-            Some(("before", batch)) => CrashAt::Before(number(batch)),
-            Some(("after", batch)) => CrashAt::After(number(batch)),
-            _ if name == "durable" => CrashAt::Durable,
-            _ if name == "started" => CrashAt::Started,
-            _ => CrashAt::Nowhere,
+            Some(("before", batch)) => CrashPoint::Before(number(batch)),
+            Some(("after", batch)) => CrashPoint::After(number(batch)),
+            _ if name == "durable" => CrashPoint::Durable,
+            _ if name == "started" => CrashPoint::Started,
+            _ => CrashPoint::Nowhere,
         }
     }
 }
 
-/// What the environment says to a child; none in the parent.
-struct Orders {
-    folder: PathBuf,
-    crash: CrashAt,
+/// The child's configuration from the environment; absent in the parent.
+struct ChildConfig {
+    dir: PathBuf,
+    crash: CrashPoint,
     starts_at_s: u64,
     runs_s: u64,
-    /// When a person pauses the cluster for an hour.
+    /// When an operator pauses the cluster for an hour.
     pauses_at_s: Option<u64>,
 }
 
-fn orders() -> Option<Orders> {
+fn child_config() -> Option<ChildConfig> {
     let text = |name: &str| std::env::var(name).ok();
-    Some(Orders {
-        folder: text("CRASH_FOLDER")?.into(),
-        crash: CrashAt::named(&text("CRASH_AT")?),
+    Some(ChildConfig {
+        dir: text("CRASH_FOLDER")?.into(),
+        crash: CrashPoint::parse(&text("CRASH_AT")?),
         starts_at_s: text("CRASH_START_S")?.parse().unwrap(),
         runs_s: text("CRASH_RUN_S")?.parse().unwrap(),
         pauses_at_s: text("CRASH_PAUSE_S").map(|text| text.parse().unwrap()),
@@ -93,62 +93,66 @@ fn die() -> ! {
     unreachable!("SIGKILL cannot be survived")
 }
 
-struct Child {
+struct CrashingPorts {
     journal: Journal,
-    crash: CrashAt,
-    folder: PathBuf,
+    crash: CrashPoint,
+    dir: PathBuf,
     batches: u64,
     calls: std::fs::File,
     stored: (Sender<EngineEvent>, Receiver<EngineEvent>),
-    ended: Vec<EngineEvent>,
+    pending_events: Vec<EngineEvent>,
 }
 
-impl Ports for Child {
-    fn write(&mut self, batch: JournalBatch) {
+impl EnginePorts for CrashingPorts {
+    fn write_batch(&mut self, batch: JournalBatch) {
         self.batches += 1;
-        if self.crash == CrashAt::Before(self.batches) {
+        if self.crash == CrashPoint::Before(self.batches) {
             die();
         }
-        let last = self.crash == CrashAt::After(self.batches);
+        let last = self.crash == CrashPoint::After(self.batches);
         let (crash, intents) = (self.crash, !batch.intents.is_empty());
         let (sender, cluster, id) = (self.stored.0.clone(), batch.cluster.clone(), batch.id);
         self.journal.append(records::to_write_batch(&batch, None), move |result| {
-            if (last || crash == CrashAt::Durable && intents) && result.is_ok() {
+            if (last || crash == CrashPoint::Durable && intents) && result.is_ok() {
                 die();
             }
             let result = result.map_err(|error| error.to_string());
             sender.send(EngineEvent::BatchStored { cluster, batch: id, result }).unwrap();
         });
-        // The journal's thread answers; the child waits for it, so that virtual time stands still for the disk.
+        // Waits for the journal's thread, so that virtual time stands still during disk writes.
         let answer = self.stored.1.recv().unwrap();
-        self.ended.push(answer);
+        self.pending_events.push(answer);
     }
 
-    fn ask(&mut self, _: ProbeTarget, _: ProbeKind) {}
+    fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
 
-    fn start(&mut self, step: StepPermit) {
+    fn start_step(&mut self, step: StepPermit) {
         if step.action().class() > ActionClass::Harmless {
             writeln!(self.calls, "{} {}", step.id(), step.action()).unwrap();
             self.calls.sync_all().unwrap();
-            if self.crash == CrashAt::Started {
+            if self.crash == CrashPoint::Started {
                 die();
             }
         }
         let outcome = StepOutcome::Done("restarted".to_owned());
-        self.ended.push(EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
+        self.pending_events.push(EngineEvent::StepEnded {
+            cluster: step.cluster().clone(),
+            step: step.id().clone(),
+            outcome,
+        });
     }
 
     fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
-    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
+    fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 
     fn reply(&mut self, _: u64, reply: CommandReply) {
-        std::fs::write(self.folder.join("reply"), format!("{reply:?}")).unwrap();
+        std::fs::write(self.dir.join("reply"), format!("{reply:?}")).unwrap();
     }
 }
 
-/// cp1's API server is dead and waits; the others run and are not ready. etcd serves. Nothing that is done helps.
-fn seen(node: &str, kind: ProbeKind, ill: bool) -> ProbeOutcome {
-    let dead = ill && node == "cp1";
+/// During the fault, cp1's API server is in back-off; the others run and are not ready. etcd serves. No repair helps.
+fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
+    let dead = faulty && node == "cp1";
     ProbeOutcome::Healthy(match kind {
         ProbeKind::TalosServices => ProbeData::TalosServices(TalosServices {
             version: "v1.13.0".to_owned(),
@@ -172,7 +176,7 @@ fn seen(node: &str, kind: ProbeKind, ill: bool) -> ProbeOutcome {
             let wait = Duration::from_secs(160);
             let back_off =
                 CrashLoopBackOff { length: wait, first_logged_ago: Duration::ZERO, last_logged_ago: Duration::ZERO };
-            // A cause that is over: nothing else is restarted for twice.
+            // A transient cause: no other cause permits a second restart.
             let ended = ContainerExit { cause: ExitCause::Etcd, log_line: String::new(), age: Duration::from_secs(1) };
             ProbeData::TalosKubeletLog(KubeletLog {
                 back_off: dead.then_some(back_off),
@@ -185,7 +189,7 @@ fn seen(node: &str, kind: ProbeKind, ill: bool) -> ProbeOutcome {
         }
         ProbeKind::Apiserver if dead => return ProbeOutcome::Unhealthy(ProbeFailure::Refused),
         ProbeKind::Apiserver => {
-            ProbeData::Apiserver(ApiserverStatus { ready: !ill, live: true, ..ApiserverStatus::default() })
+            ProbeData::Apiserver(ApiserverStatus { ready: !faulty, live: true, ..ApiserverStatus::default() })
         }
         ProbeKind::TalosStage => ProbeData::TalosStage("running".to_owned()),
         ProbeKind::TalosIdentity => {
@@ -195,14 +199,14 @@ fn seen(node: &str, kind: ProbeKind, ill: bool) -> ProbeOutcome {
     })
 }
 
-fn child(orders: &Orders) {
+fn run_driver(config: &ChildConfig) {
     let now = |s: u64| ClockReading {
-        mono: MonotonicTime((s - orders.starts_at_s) * 1_000),
+        mono: MonotonicTime((s - config.starts_at_s) * 1_000),
         wall: UnixMs(BASE_MS + i64::try_from(s * 1_000).unwrap()),
     };
-    let opened = Journal::open(&orders.folder.join("journal"), now(orders.starts_at_s).wall).unwrap();
+    let opened = Journal::open(&config.dir.join("journal"), now(config.starts_at_s).wall).unwrap();
     let saved = restore::load_saved_state(&opened, None);
-    let calls = std::fs::OpenOptions::new().append(true).create(true).open(orders.folder.join("calls")).unwrap();
+    let calls = std::fs::OpenOptions::new().append(true).create(true).open(config.dir.join("calls")).unwrap();
     let kinds: Vec<_> =
         ProbeKind::ALL.into_iter().filter(|k| !matches!(k, ProbeKind::Vip | ProbeKind::Canary)).collect();
     let settings = FleetSettings {
@@ -220,19 +224,19 @@ fn child(orders: &Orders) {
         playbooks: defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap(),
         ..FleetSettings::default()
     };
-    let ports = Child {
+    let ports = CrashingPorts {
         journal: opened.journal,
-        crash: orders.crash,
-        folder: orders.folder.clone(),
+        crash: config.crash,
+        dir: config.dir.clone(),
         batches: 0,
         calls,
         stored: channel(),
-        ended: Vec::new(),
+        pending_events: Vec::new(),
     };
-    let mut driver = Driver::new(&settings, &saved, now(orders.starts_at_s), ports);
-    for s in orders.starts_at_s..orders.starts_at_s + orders.runs_s {
-        let ill = s - orders.starts_at_s > 310;
-        let mut events = std::mem::take(&mut driver.ports.ended);
+    let mut driver = EngineDriver::new(&settings, &saved, now(config.starts_at_s), ports);
+    for s in config.starts_at_s..config.starts_at_s + config.runs_s {
+        let faulty = s - config.starts_at_s > 310;
+        let mut events = std::mem::take(&mut driver.ports.pending_events);
         for node in NODES {
             for &kind in &kinds {
                 events.push(EngineEvent::Observed(Observation {
@@ -241,99 +245,99 @@ fn child(orders: &Orders) {
                     kind,
                     sent_at: now(s).mono,
                     finished_at: now(s).mono,
-                    outcome: seen(node, kind, ill),
+                    outcome: probe_outcome(node, kind, faulty),
                 }));
             }
         }
-        if orders.pauses_at_s == Some(s) {
+        if config.pauses_at_s == Some(s) {
             let (cluster, reason) = (Some(CLUSTER.to_owned()), "maintenance".to_owned());
-            let ask = OperatorAction::Pause { cluster, reason, for_: Duration::from_secs(3_600) };
-            events.push(EngineEvent::CommandReceived(Asked { id: 1, by: "somebody@here".to_owned(), kind: ask }));
+            let request = OperatorAction::Pause { cluster, reason, for_: Duration::from_secs(3_600) };
+            events.push(EngineEvent::CommandReceived(Asked { id: 1, by: "somebody@here".to_owned(), kind: request }));
         }
-        driver.turn(events, now(s));
+        driver.run_turn(events, now(s));
     }
 }
 
 #[test]
 fn as_child() {
-    if let Some(orders) = orders() {
-        child(&orders);
+    if let Some(config) = child_config() {
+        run_driver(&config);
     }
 }
 
-fn run_child(folder: &Path, crash: &str, start_s: u64, run_s: u64) -> Option<i32> {
-    run_paused_child(folder, crash, start_s, run_s, None)
+fn run_child(dir: &Path, crash: &str, start_s: u64, run_s: u64) -> Option<i32> {
+    run_paused_child(dir, crash, start_s, run_s, None)
 }
 
-/// The same, with a person who pauses the cluster at some second.
-fn run_paused_child(folder: &Path, crash: &str, start_s: u64, run_s: u64, pause_s: Option<u64>) -> Option<i32> {
+/// Like [`run_child`], with an operator who pauses the cluster at `pause_s`.
+fn run_paused_child(dir: &Path, crash: &str, start_s: u64, run_s: u64, pause_s: Option<u64>) -> Option<i32> {
     let status = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "as_child", "--nocapture"])
-        .env("CRASH_FOLDER", folder)
+        .env("CRASH_FOLDER", dir)
         .env("CRASH_AT", crash)
         .env("CRASH_START_S", start_s.to_string())
         .env("CRASH_RUN_S", run_s.to_string())
         .envs(pause_s.map(|s| ("CRASH_PAUSE_S", s.to_string())))
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&status.stdout);
-    assert!(status.status.signal().is_some() || status.status.success(), "the child failed by itself:\n{said}");
+    let output = String::from_utf8_lossy(&status.stdout);
+    assert!(status.status.signal().is_some() || status.status.success(), "the child failed by itself:\n{output}");
     status.status.signal()
 }
 
-fn calls(folder: &Path) -> usize {
-    std::fs::read_to_string(folder.join("calls")).map_or(0, |text| text.lines().count())
+fn call_count(dir: &Path) -> usize {
+    std::fs::read_to_string(dir.join("calls")).map_or(0, |text| text.lines().count())
 }
 
-fn outcomes(folder: &Path) -> Vec<Option<Row>> {
-    let intents = JournalReader::open(&folder.join("journal")).unwrap().intents(100).unwrap();
+fn step_outcomes(dir: &Path) -> Vec<Option<Row>> {
+    let intents = JournalReader::open(&dir.join("journal")).unwrap().intents(100).unwrap();
     intents.rows.into_iter().rev().map(|intent| intent.outcome).collect()
 }
 
 const KILLED: Option<i32> = Some(9);
-/// Long enough to settle, to fall ill and to act once.
-const FIRST_S: u64 = 400;
-/// Within the hour of the limit (2 per node), behind the cooldown and a settled pod.
-const SECOND_S: u64 = 2_400;
+/// Long enough to settle, to fail and to act once.
+const FIRST_RUN_S: u64 = 400;
+/// Within the limit's window (2 per node and hour), after the cooldown and after the pod has settled.
+const SECOND_RUN_S: u64 = 2_400;
 
 #[test]
-fn uncrashed_it_acts_twice_in_an_hour_and_no_more() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(folder.path(), "nowhere", 0, 3_500), None);
-    assert_eq!(calls(folder.path()), 2);
-    assert_eq!(outcomes(folder.path()), [Some(Row::Done), Some(Row::Done)]);
+fn without_a_crash_acts_exactly_twice_per_hour() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(run_child(dir.path(), "nowhere", 0, 3_500), None);
+    assert_eq!(call_count(dir.path()), 2);
+    assert_eq!(step_outcomes(dir.path()), [Some(Row::Done), Some(Row::Done)]);
 }
 
 #[test]
-fn killed_between_reservation_and_step_it_repeats_nothing_and_refills_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(folder.path(), "durable", 0, FIRST_S), KILLED);
-    assert_eq!(calls(folder.path()), 0, "nothing was started");
-    assert_eq!(outcomes(folder.path()), [None], "the reservation is on the disk");
+fn kill_between_reservation_and_step_repeats_nothing_and_keeps_limits() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_RUN_S), KILLED);
+    assert_eq!(call_count(dir.path()), 0, "nothing was started");
+    assert_eq!(step_outcomes(dir.path()), [None], "the reservation is on the disk");
 
-    assert_eq!(run_child(folder.path(), "nowhere", FIRST_S, SECOND_S), None);
-    assert_eq!(calls(folder.path()), 1, "one of two is left in the hour");
-    assert_eq!(outcomes(folder.path()), [Some(Row::Unknown), Some(Row::Done)]);
+    assert_eq!(run_child(dir.path(), "nowhere", FIRST_RUN_S, SECOND_RUN_S), None);
+    assert_eq!(call_count(dir.path()), 1, "one of two is left in the hour");
+    assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Done)]);
 }
 
 #[test]
-fn killed_between_step_and_outcome_it_repeats_nothing_and_refills_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(folder.path(), "started", 0, FIRST_S), KILLED);
-    assert_eq!(calls(folder.path()), 1);
-    assert_eq!(outcomes(folder.path()), [None]);
+fn kill_between_step_and_outcome_repeats_nothing_and_keeps_limits() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(run_child(dir.path(), "started", 0, FIRST_RUN_S), KILLED);
+    assert_eq!(call_count(dir.path()), 1);
+    assert_eq!(step_outcomes(dir.path()), [None]);
 
-    assert_eq!(run_child(folder.path(), "nowhere", FIRST_S, SECOND_S), None);
-    assert_eq!(calls(folder.path()), 2, "one of two is left in the hour, and the first is not repeated at once");
-    assert_eq!(outcomes(folder.path()), [Some(Row::Unknown), Some(Row::Done)]);
+    assert_eq!(run_child(dir.path(), "nowhere", FIRST_RUN_S, SECOND_RUN_S), None);
+    assert_eq!(call_count(dir.path()), 2, "one of two is left in the hour, and the first is not repeated at once");
+    assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Done)]);
 }
 
 #[test]
-fn killed_twice_the_hour_is_spent() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(folder.path(), "durable", 0, FIRST_S), KILLED);
-    assert_eq!(run_child(folder.path(), "durable", 800, FIRST_S), KILLED);
-    assert_eq!(run_child(folder.path(), "nowhere", 1_300, 2_200), None);
-    assert_eq!(calls(folder.path()), 0, "both of the hour are spent, though nothing was ever started");
-    assert_eq!(outcomes(folder.path()), [Some(Row::Unknown), Some(Row::Unknown)]);
+fn two_kills_exhaust_the_hourly_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_RUN_S), KILLED);
+    assert_eq!(run_child(dir.path(), "durable", 800, FIRST_RUN_S), KILLED);
+    assert_eq!(run_child(dir.path(), "nowhere", 1_300, 2_200), None);
+    assert_eq!(call_count(dir.path()), 0, "both of the hour are spent, though nothing was ever started");
+    assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Unknown)]);
 }

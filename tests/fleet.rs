@@ -1,15 +1,15 @@
-//! Two clusters under one program, against two modelled ones in virtual time: one machine of all is taken down at a
-//! time, and two outages at once stay two.
+//! Two simulated clusters under one daemon, in virtual time: only one machine across all clusters is taken down at a
+//! time, and two simultaneous outages remain separate.
 //!
-//! The loop, the engine, the shipped playbooks and the limits are the program's own. Left out: a journal, kills, chance
-//! in what happens (`tests/simulation`).
+//! The loop, the engine, the shipped playbooks and the limits are the real ones. The journal, kills and random faults
+//! are covered in `tests/simulation`.
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib::driver::{Driver, Ports};
+use defib::driver::{EngineDriver, EnginePorts};
 use defib_engine::action::ActionClass;
 use defib_engine::event::{EngineEvent, StepPermit};
 use defib_engine::fleet::FleetSettings;
@@ -30,84 +30,84 @@ use defib_model::world::{self, START_TIME, SimulatedWorld};
 const EAST: &str = "east";
 const WEST: &str = "west";
 
-/// What the program hands out in one turn.
+/// The driver's output in one turn.
 #[derive(Default)]
-struct Desk {
+struct RecordingPorts {
     batches: Vec<JournalBatch>,
-    wishes: Vec<(ProbeTarget, ProbeKind)>,
+    probe_requests: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepPermit>,
 }
 
-impl Ports for Desk {
-    fn write(&mut self, batch: JournalBatch) {
+impl EnginePorts for RecordingPorts {
+    fn write_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
 
-    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
-        self.wishes.push((target, kind));
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
+        self.probe_requests.push((target, kind));
     }
 
-    fn start(&mut self, step: StepPermit) {
+    fn start_step(&mut self, step: StepPermit) {
         self.steps.push(step);
     }
 
     fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
 
-    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
+    fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 }
 
-/// Two clusters, and what was written of them.
-struct Stage {
+/// Two simulated clusters, and the records written about them.
+struct FleetFixture {
     worlds: BTreeMap<ClusterId, SimulatedWorld>,
-    driver: Driver<Desk>,
+    driver: EngineDriver<RecordingPorts>,
     now: MonotonicTime,
     wake: Option<MonotonicTime>,
     written: Vec<(MonotonicTime, ClusterId, JournalRecord)>,
-    /// Steps that can hurt: when, and where.
+    /// The steps that are not harmless: when and where each started.
     started: Vec<(MonotonicTime, ClusterId, ActionClass)>,
 }
 
-fn now(mono: MonotonicTime) -> ClockReading {
+fn clock_at(mono: MonotonicTime) -> ClockReading {
     ClockReading { mono, wall: UnixMs(START_TIME.0.saturating_add_unsigned(mono.0)) }
 }
 
-impl Stage {
-    fn new() -> Stage {
-        Stage::with(DisruptionLimits::default().per_fleet, &SavedState::default())
+impl FleetFixture {
+    fn new() -> FleetFixture {
+        FleetFixture::with_limit(DisruptionLimits::default().per_fleet, &SavedState::default())
     }
 
-    /// With this limit on machines taken down in both together, and with what an earlier process left.
-    fn with(per_fleet: RateLimit, saved: &SavedState) -> Stage {
+    /// Starts with this fleet-wide limit on disruptive runs, and with the state of an earlier process.
+    fn with_limit(per_fleet: RateLimit, saved: &SavedState) -> FleetFixture {
         let playbooks = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
         let mut settings = world::model_settings(3, OperatingMode::Act, playbooks);
         let cluster = settings.clusters.values().next().cloned().unwrap();
         settings.disruption_limits.per_fleet = per_fleet;
         settings.clusters = [EAST, WEST].map(|id| (id.to_owned(), cluster.clone())).into();
         let world = |(seed, id): (u64, &str)| {
-            let alone = FleetSettings { clusters: [(id.to_owned(), cluster.clone())].into(), ..settings.clone() };
-            (id.to_owned(), SimulatedWorld::new(&alone, ClusterModel::healthy(3, VipMode::KubeVip, seed), seed))
+            let single = FleetSettings { clusters: [(id.to_owned(), cluster.clone())].into(), ..settings.clone() };
+            (id.to_owned(), SimulatedWorld::new(&single, ClusterModel::healthy(3, VipMode::KubeVip, seed), seed))
         };
         let mut worlds: BTreeMap<ClusterId, SimulatedWorld> = [(1, EAST), (2, WEST)].map(world).into();
-        // The clusters have started before the program does.
-        let began = MonotonicTime(7_000);
-        worlds.values_mut().for_each(|world| drop(world.advance(began, false)));
-        let driver = Driver::new(&settings, saved, now(began), Desk::default());
+        // The clusters start before the daemon does.
+        let start = MonotonicTime(7_000);
+        worlds.values_mut().for_each(|world| drop(world.advance(start, false)));
+        let driver = EngineDriver::new(&settings, saved, clock_at(start), RecordingPorts::default());
         let (written, started) = (Vec::new(), Vec::new());
-        let mut stage = Stage { worlds, driver, now: began, wake: Some(began), written, started };
-        stage.play(Duration::from_secs(400));
-        stage
+        let mut fixture = FleetFixture { worlds, driver, now: start, wake: Some(start), written, started };
+        fixture.run_for(Duration::from_secs(400));
+        fixture
     }
 
-    fn break_(&mut self, cluster: &str, kind: FaultKind, node: &str) {
+    fn inject(&mut self, cluster: &str, kind: FaultKind, node: &str) {
         self.worlds.get_mut(cluster).unwrap().model.inject(&Fault { kind, node: node.to_owned() });
     }
 
-    fn mend(&mut self, cluster: &str, kind: FaultKind, node: &str) {
+    fn clear_fault(&mut self, cluster: &str, kind: FaultKind, node: &str) {
         self.worlds.get_mut(cluster).unwrap().model.clear_fault(&Fault { kind, node: node.to_owned() });
     }
 
-    fn play(&mut self, for_: Duration) {
-        let end = self.now + for_;
+    fn run_for(&mut self, duration: Duration) {
+        let end = self.now + duration;
         loop {
             let next =
                 self.worlds.values().filter_map(SimulatedWorld::next_event_at).chain(self.wake).min().unwrap_or(end);
@@ -118,25 +118,25 @@ impl Stage {
             }
             self.now = at;
             let events: Vec<EngineEvent> = self.worlds.values_mut().flat_map(|world| world.advance(at, true)).collect();
-            self.wake = self.driver.turn(events, now(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
-            let desk = std::mem::take(&mut self.driver.ports);
-            self.carry_out(desk);
+            self.wake = self.driver.run_turn(events, clock_at(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
+            let output = std::mem::take(&mut self.driver.ports);
+            self.dispatch(output);
         }
     }
 
-    fn carry_out(&mut self, desk: Desk) {
-        for batch in desk.batches {
+    fn dispatch(&mut self, output: RecordingPorts) {
+        for batch in output.batches {
             let (cluster, id) = (batch.cluster.clone(), batch.id);
             self.written.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
             let stored = EngineEvent::BatchStored { cluster: cluster.clone(), batch: id, result: Ok(()) };
             self.worlds.get_mut(&cluster).unwrap().emit(Duration::from_millis(2), stored);
         }
-        for (target, kind) in desk.wishes {
-            // Both ask the same canary.
-            let of = target.cluster().cloned().unwrap_or_else(|| EAST.to_owned());
-            self.worlds.get_mut(&of).unwrap().request_probe(&target, kind);
+        for (target, kind) in output.probe_requests {
+            // Both clusters share the network check address.
+            let owner = target.cluster().cloned().unwrap_or_else(|| EAST.to_owned());
+            self.worlds.get_mut(&owner).unwrap().request_probe(&target, kind);
         }
-        for step in desk.steps {
+        for step in output.steps {
             let (cluster, class) = (step.cluster().clone(), step.action().class());
             if class > ActionClass::Harmless {
                 self.started.push((self.now, cluster.clone(), class));
@@ -145,74 +145,77 @@ impl Stage {
         }
     }
 
-    /// When a run of this cluster ended so.
-    fn ended(&self, cluster: &str, how: RunOutcome) -> Option<MonotonicTime> {
-        let it = |(_, of, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
-            of == cluster && matches!(record, JournalRecord::Run { state, .. } if *state == how)
+    /// When a run in this cluster ended with this outcome.
+    fn run_ended_at(&self, cluster: &str, outcome: RunOutcome) -> Option<MonotonicTime> {
+        let is_match = |(_, owner, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
+            owner == cluster && matches!(record, JournalRecord::Run { state, .. } if *state == outcome)
         };
-        self.written.iter().find(it).map(|(at, ..)| *at)
+        self.written.iter().find(is_match).map(|(at, ..)| *at)
     }
 }
 
 #[test]
-fn one_machine_of_all_clusters_is_taken_down_at_a_time() {
-    let mut stage = Stage::new();
-    stage.break_(EAST, FaultKind::HangEtcd, "cp2");
-    stage.break_(WEST, FaultKind::HangEtcd, "cp3");
-    stage.play(Duration::from_secs(1_200));
+fn takes_down_one_machine_at_a_time_across_clusters() {
+    let mut fixture = FleetFixture::new();
+    fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
+    fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
+    fixture.run_for(Duration::from_secs(1_200));
 
-    let [(first, one, ActionClass::Disruptive), (second, other, ActionClass::Disruptive)] = stage.started.as_slice()
+    let [(first, first_cluster, ActionClass::Disruptive), (second, second_cluster, ActionClass::Disruptive)] =
+        fixture.started.as_slice()
     else {
-        panic!("{:?}", stage.started)
+        panic!("{:?}", fixture.started)
     };
-    assert_ne!(one, other);
-    let over = stage.ended(one, RunOutcome::Recovered).unwrap();
-    assert!(first < &over && &over <= second, "{first:?} {over:?} {second:?}");
-    assert!(stage.ended(other, RunOutcome::Recovered).is_some());
+    assert_ne!(first_cluster, second_cluster);
+    let recovered_at = fixture.run_ended_at(first_cluster, RunOutcome::Recovered).unwrap();
+    assert!(first < &recovered_at && &recovered_at <= second, "{first:?} {recovered_at:?} {second:?}");
+    assert!(fixture.run_ended_at(second_cluster, RunOutcome::Recovered).is_some());
 
-    let mut holds = stage.written.iter().filter_map(|(at, of, record)| match record {
-        JournalRecord::Blocker { check: "one-at-a-time", raised, text, .. } if of == other => {
+    let mut blockers = fixture.written.iter().filter_map(|(at, owner, record)| match record {
+        JournalRecord::Blocker { check: "one-at-a-time", raised, text, .. } if owner == second_cluster => {
             Some((at, *raised, text.as_str()))
         }
         _ => None,
     });
-    let elsewhere = |(_, raised, text): &(&MonotonicTime, bool, &str)| {
+    let is_other_cluster = |(_, raised, text): &(&MonotonicTime, bool, &str)| {
         *raised && *text == "a repair takes a node of another cluster down"
     };
-    assert!(holds.any(|hold| elsewhere(&hold)), "{:?}", stage.written);
-    let (lifted, ..) = holds.find(|(_, raised, _)| !raised).unwrap();
-    assert!(lifted >= &over && lifted <= second, "{lifted:?}");
+    assert!(blockers.any(|blocker| is_other_cluster(&blocker)), "{:?}", fixture.written);
+    let (cleared_at, ..) = blockers.find(|(_, raised, _)| !raised).unwrap();
+    assert!(cleared_at >= &recovered_at && cleared_at <= second, "{cleared_at:?}");
 }
 
 #[test]
-fn all_clusters_together_have_one_limit_on_machines_taken_down() {
-    let mut stage = Stage::with(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &SavedState::default());
-    stage.break_(EAST, FaultKind::HangEtcd, "cp2");
-    stage.play(Duration::from_secs(600));
-    stage.break_(WEST, FaultKind::HangEtcd, "cp3");
-    stage.play(Duration::from_secs(4_800));
-    let [(first, one, ActionClass::Disruptive), (second, other, ActionClass::Disruptive)] = stage.started.as_slice()
+fn disruptive_limit_is_shared_by_all_clusters() {
+    let mut fixture =
+        FleetFixture::with_limit(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &SavedState::default());
+    fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
+    fixture.run_for(Duration::from_secs(600));
+    fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
+    fixture.run_for(Duration::from_secs(4_800));
+    let [(first, first_cluster, ActionClass::Disruptive), (second, second_cluster, ActionClass::Disruptive)] =
+        fixture.started.as_slice()
     else {
-        panic!("{:?}", stage.started)
+        panic!("{:?}", fixture.started)
     };
-    assert_eq!((one.as_str(), other.as_str()), (EAST, WEST));
+    assert_eq!((first_cluster.as_str(), second_cluster.as_str()), (EAST, WEST));
     let apart = second.since(*first);
-    // A reboot is announced for a minute, once there is room.
+    // A reboot is announced for a minute once the limit allows it.
     assert!(apart >= Duration::from_secs(3_600) && apart < Duration::from_secs(3_720), "{apart:?}");
-    let told = stage.written.iter().any(|(_, of, record)| match record {
+    let blocked = fixture.written.iter().any(|(_, owner, record)| match record {
         JournalRecord::Blocker { check: "budget", raised: true, text, .. } => {
-            of == WEST && text.contains("all clusters: 1 of 1 runs in 1h")
+            owner == WEST && text.contains("all clusters: 1 of 1 runs in 1h")
         }
         _ => false,
     });
-    assert!(told, "{:?}", stage.written);
+    assert!(blocked, "{:?}", fixture.written);
 }
 
 #[test]
-fn a_machine_that_was_taken_down_counts_also_after_its_cluster_has_left_the_configuration() {
+fn disruptive_run_counts_after_its_cluster_is_removed() {
     let [cluster, node, playbook, run, action] = ["north", "cp1", "reboot", "R-1", "reboot-node"].map(str::to_owned);
     let (class, at, age, ended) = (ActionClass::Disruptive, START_TIME, Some(Duration::ZERO), RunEffect::Ended);
-    let (unheard, changed_nothing) = (None, false);
+    let (unconfirmed, changed_nothing) = (None, false);
     let spent = Reservation {
         cluster,
         node,
@@ -223,52 +226,65 @@ fn a_machine_that_was_taken_down_counts_also_after_its_cluster_has_left_the_conf
         age,
         effect: ended,
         action,
-        unconfirmed_restart: unheard,
+        unconfirmed_restart: unconfirmed,
         changed_nothing,
     };
     let saved = SavedState { reservations: vec![spent], ..SavedState::default() };
-    let mut stage = Stage::with(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &saved);
-    stage.break_(EAST, FaultKind::HangEtcd, "cp2");
-    stage.play(Duration::from_secs(400));
-    let full = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::Blocker { check: "budget", text, .. } if text.contains("all clusters: 1 of 1"));
-    assert!(stage.started.is_empty() && stage.written.iter().any(full), "{:?}", stage.started);
+    let mut fixture = FleetFixture::with_limit(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &saved);
+    fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
+    fixture.run_for(Duration::from_secs(400));
+    let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::Blocker { check: "budget", text, .. } if text.contains("all clusters: 1 of 1"));
+    assert!(fixture.started.is_empty() && fixture.written.iter().any(is_limit_reached), "{:?}", fixture.started);
 }
 
 #[test]
-fn gentle_steps_in_two_clusters_do_not_wait_for_each_other() {
-    let mut stage = Stage::new();
-    stage.break_(EAST, FaultKind::HangApiserver, "cp2");
-    stage.break_(WEST, FaultKind::HangApiserver, "cp3");
-    stage.play(Duration::from_secs(70));
-    let [(first, one, ActionClass::Service), (second, other, ActionClass::Service)] = stage.started.as_slice() else {
-        panic!("{:?}", stage.started)
+fn service_steps_in_two_clusters_run_concurrently() {
+    let mut fixture = FleetFixture::new();
+    fixture.inject(EAST, FaultKind::HangApiserver, "cp2");
+    fixture.inject(WEST, FaultKind::HangApiserver, "cp3");
+    fixture.run_for(Duration::from_secs(70));
+    let [(first, first_cluster, ActionClass::Service), (second, second_cluster, ActionClass::Service)] =
+        fixture.started.as_slice()
+    else {
+        panic!("{:?}", fixture.started)
     };
-    assert!(one != other && second.since(*first) < Duration::from_secs(10), "{:?}", stage.started);
-    assert_eq!((stage.ended(one, RunOutcome::Recovered), stage.ended(other, RunOutcome::Recovered)), (None, None));
-    stage.play(Duration::from_secs(60));
-    assert!(stage.ended(EAST, RunOutcome::Recovered).is_some() && stage.ended(WEST, RunOutcome::Recovered).is_some());
+    assert!(first_cluster != second_cluster && second.since(*first) < Duration::from_secs(10), "{:?}", fixture.started);
+    assert_eq!(
+        (
+            fixture.run_ended_at(first_cluster, RunOutcome::Recovered),
+            fixture.run_ended_at(second_cluster, RunOutcome::Recovered)
+        ),
+        (None, None)
+    );
+    fixture.run_for(Duration::from_secs(60));
+    assert!(
+        fixture.run_ended_at(EAST, RunOutcome::Recovered).is_some()
+            && fixture.run_ended_at(WEST, RunOutcome::Recovered).is_some()
+    );
 }
 
 #[test]
-fn two_outages_in_one_cluster_are_two_incidents_and_the_neighbour_has_none() {
-    let mut stage = Stage::new();
-    stage.break_(EAST, FaultKind::StopKubelet, "cp1");
-    stage.break_(EAST, FaultKind::EtcdCannotStart, "cp3");
-    stage.play(Duration::from_secs(60));
-    let mut east = roots(&stage, EAST);
+fn two_faults_open_two_incidents_in_their_cluster_only() {
+    let mut fixture = FleetFixture::new();
+    fixture.inject(EAST, FaultKind::StopKubelet, "cp1");
+    fixture.inject(EAST, FaultKind::EtcdCannotStart, "cp3");
+    fixture.run_for(Duration::from_secs(60));
+    let mut east = root_causes(&fixture, EAST);
     east.sort();
     assert_eq!(east, ["etcd-member-down cp3", "kubelet-down cp1"]);
-    assert_eq!(roots(&stage, WEST), Vec::<String>::new());
-    stage.mend(EAST, FaultKind::EtcdCannotStart, "cp3");
-    stage.play(Duration::from_secs(500));
-    let left = roots(&stage, EAST);
-    assert!(left.is_empty(), "{left:?} {:#?}", stage.written);
-    let neighbour =
-        stage.written.iter().find(|(_, of, record)| of == WEST && matches!(record, JournalRecord::Incident { .. }));
+    assert_eq!(root_causes(&fixture, WEST), Vec::<String>::new());
+    fixture.clear_fault(EAST, FaultKind::EtcdCannotStart, "cp3");
+    fixture.run_for(Duration::from_secs(500));
+    let remaining = root_causes(&fixture, EAST);
+    assert!(remaining.is_empty(), "{remaining:?} {:#?}", fixture.written);
+    let neighbour = fixture
+        .written
+        .iter()
+        .find(|(_, owner, record)| owner == WEST && matches!(record, JournalRecord::Incident { .. }));
     assert!(neighbour.is_none(), "{neighbour:?}");
 }
 
-fn roots(stage: &Stage, cluster: &str) -> Vec<String> {
-    let status = stage.driver.status(&cluster.to_owned()).unwrap();
+fn root_causes(fixture: &FleetFixture, cluster: &str) -> Vec<String> {
+    let status = fixture.driver.status(&cluster.to_owned()).unwrap();
     status.incidents.iter().map(|incident| incident.root.to_string()).collect()
 }

@@ -1,13 +1,16 @@
-//! What an older program left behind is opened by this one: nobody loses a limit, a pause or a configuration by an
-//! upgrade.
+//! Upgrade tests: this version opens what older versions wrote, so that an upgrade loses no limit, pause or
+//! configuration.
 //!
-//! `tests/older/COMMIT/` holds what the program at that commit really wrote. `360212b`: on the lab, while an API server
-//! hung and was restarted, its journal, its flight recording, the `defib.yaml` that it ran with, and playbooks of a
-//! person's own. `bdcaaef6`: the same, and its public surface, which `tests/cli/surface.rs` reads, and the start of the
-//! recording of `rehearse incident-a`. `6ca263c`: in a rehearsal in which a person stops a virtual machine, the seconds
-//! around that. `d08f6dbb`: as `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script
-//! sent); its example configuration and shipped playbooks; and the start of a rehearsal's recording, which has workers
-//! and OOM kills. None of it is ever changed. Each released version gets a folder.
+//! `tests/older/COMMIT/` holds what the binary at that commit really wrote. These files never change, and each released
+//! version gets a directory.
+//!
+//! - `360212b`: from the lab, while an API server hung and was restarted: the journal, the flight recording, the
+//!   `defib.yaml` that it ran with, and user-written playbooks.
+//! - `bdcaaef6`: the same, plus its public surface, which `tests/cli/surface.rs` reads, and the start of the recording
+//!   of `rehearse incident-a`.
+//! - `6ca263c`: the seconds of a rehearsal in which an operator stops a VM.
+//! - `d08f6dbb`: like `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script sent); its
+//!   example configuration and shipped playbooks; and the start of a rehearsal's recording with workers and OOM kills.
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
@@ -23,108 +26,114 @@ use defib_engine::ledger::RunEffect;
 use defib_engine::observation::{ProbeData, ProbeOutcome, VmState, VmStopInitiator};
 use defib_engine::time::UnixMs;
 
-/// What a released version left on the lab.
-struct Left {
+/// The expected contents of a released version's fixture.
+struct ReleaseFixture {
     commit: &'static str,
     /// A minute after its journal's last row.
     now: UnixMs,
-    /// The node whose API server hung, and how the run ended by its journal.
-    helped: (&'static str, RunEffect),
+    /// The node whose API server hung, and the run's result according to the journal.
+    repair: (&'static str, RunEffect),
     last_run: u64,
     last_incident: u64,
 }
 
-const RELEASED: [Left; 3] = [
-    Left {
+const RELEASES: [ReleaseFixture; 3] = [
+    ReleaseFixture {
         commit: "360212b",
         now: UnixMs(1_797_543_700_000),
-        helped: ("cp2", RunEffect::Ended),
+        repair: ("cp2", RunEffect::Ended),
         last_run: 1,
         last_incident: 5,
     },
-    Left {
+    ReleaseFixture {
         commit: "bdcaaef6",
         now: UnixMs(1_797_941_700_000),
-        helped: ("cp2", RunEffect::Ended),
+        repair: ("cp2", RunEffect::Ended),
         last_run: 1,
         last_incident: 3,
     },
-    Left {
+    ReleaseFixture {
         commit: "d08f6dbb",
         now: UnixMs(1_798_304_750_000),
-        helped: ("cp2", RunEffect::Ended),
+        repair: ("cp2", RunEffect::Ended),
         last_run: 1,
         last_incident: 2,
     },
 ];
 
-fn older(commit: &str) -> PathBuf {
+fn fixture_dir(commit: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older").join(commit)
 }
 
 #[test]
 fn a_journal_keeps_its_reservations_pauses_and_runs() {
-    for left in RELEASED {
-        let room = tempfile::tempdir().unwrap();
-        let folder = room.path().join("journal");
-        std::fs::create_dir(&folder).unwrap();
-        std::fs::copy(older(left.commit).join("journal/journal.sqlite"), folder.join("journal.sqlite")).unwrap();
-        let told = |reader: &JournalReader| {
+    for release in RELEASES {
+        let tempdir = tempfile::tempdir().unwrap();
+        let dir = tempdir.path().join("journal");
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::copy(fixture_dir(release.commit).join("journal/journal.sqlite"), dir.join("journal.sqlite")).unwrap();
+        let count_rows = |reader: &JournalReader| {
             let rows = reader.query_records(1_000, &defib::journal::RecordFilter::default()).unwrap().rows;
             // States are shown on screens, and have no line.
             let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, RecordBody::State(_))).collect();
             (rows.len(), rows.iter().filter(|row| line::from_body(&row.body).is_some()).count())
         };
-        let (rows, lines) = told(&JournalReader::open(&folder).unwrap());
-        assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows can be told", left.commit);
+        let (rows, lines) = count_rows(&JournalReader::open(&dir).unwrap());
+        assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows can be told", release.commit);
 
-        let opened = Journal::open(&folder, left.now).unwrap();
+        let opened = Journal::open(&dir, release.now).unwrap();
         assert_eq!((opened.memory.damaged_intents.count, opened.memory.damaged_records.count), (0, 0));
         let saved = restore::load_saved_state(&opened, None);
-        let [spent] = saved.reservations.as_slice() else { unreachable!("one restart was reserved") };
-        assert_eq!((spent.playbook.as_str(), (spent.node.as_str(), spent.effect)), ("restart-apiserver", left.helped));
-        assert_eq!((saved.last_run["lab"], saved.last_incident["lab"]), (left.last_run, left.last_incident));
+        let [reservation] = saved.reservations.as_slice() else { unreachable!("one restart was reserved") };
+        assert_eq!(
+            (reservation.playbook.as_str(), (reservation.node.as_str(), reservation.effect)),
+            ("restart-apiserver", release.repair)
+        );
+        assert_eq!((saved.last_run["lab"], saved.last_incident["lab"]), (release.last_run, release.last_incident));
         assert_eq!(saved.pauses["lab"].value.reason, "change of disks in rack 2");
         assert!(saved.harm.is_empty());
     }
 }
 
 #[test]
-fn before_a_journal_gets_the_new_format_it_is_copied_for_the_older_program() {
+fn journal_is_backed_up_before_migration() {
     for (commit, format) in [("360212b", 2), ("bdcaaef6", 3)] {
-        let room = tempfile::tempdir().unwrap();
-        let file = room.path().join("journal/journal.sqlite");
-        std::fs::create_dir(room.path().join("journal")).unwrap();
-        std::fs::copy(older(commit).join("journal/journal.sqlite"), &file).unwrap();
-        let held = |file: &Path| {
+        let tempdir = tempfile::tempdir().unwrap();
+        let file = tempdir.path().join("journal/journal.sqlite");
+        std::fs::create_dir(tempdir.path().join("journal")).unwrap();
+        std::fs::copy(fixture_dir(commit).join("journal/journal.sqlite"), &file).unwrap();
+        let contents = |file: &Path| {
             let query = "SELECT user_version, (SELECT count(*) FROM intent), (SELECT group_concat(body) FROM record)
                          FROM pragma_user_version";
             let read = |row: &rusqlite::Row<'_>| <(i64, i64, String)>::try_from(row);
             rusqlite::Connection::open(file).unwrap().query_row(query, [], read).unwrap()
         };
-        let before = held(&file);
-        drop(Journal::open(&room.path().join("journal"), UnixMs(0)).unwrap());
+        let before = contents(&file);
+        drop(Journal::open(&tempdir.path().join("journal"), UnixMs(0)).unwrap());
         let copy = file.with_file_name(format!("journal-format-{format}.sqlite"));
         assert_eq!(copy.metadata().unwrap().mode() & 0o777, 0o600);
-        assert_eq!((before.0, held(&file).0), (format, 4));
-        assert_eq!(held(&copy), before);
+        assert_eq!((before.0, contents(&file).0), (format, 4));
+        assert_eq!(contents(&copy), before);
     }
 }
 
 #[test]
-fn a_flight_recording_is_led_through_the_engine_again() {
-    for left in RELEASED {
-        let recording = Recording::read(&older(left.commit).join("lab-I-1.recording")).unwrap();
+fn old_flight_recordings_replay() {
+    for release in RELEASES {
+        let recording = Recording::read(&fixture_dir(release.commit).join("lab-I-1.recording")).unwrap();
         let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
-        let settings = replay::settings(&recording.header, playbook::load_recorded(&texts, None).unwrap());
-        let played = replay::play(&recording, &settings, &settings);
-        assert!(played.turns > 100 && !played.same.is_empty() && played.differs.is_none(), "{played:?}");
-        assert_eq!(played.left_out, (left.commit == "360212b").then_some("identity"));
+        let settings = replay::recorded_settings(&recording.header, playbook::load_recorded(&texts, None).unwrap());
+        let result = replay::replay_recording(&recording, &settings, &settings);
+        assert!(
+            result.turns > 100 && !result.matching_actions.is_empty() && result.action_diff.is_none(),
+            "{result:?}"
+        );
+        assert_eq!(result.skipped_guard, (release.commit == "360212b").then_some("identity"));
     }
 }
 
 #[test]
-fn what_a_hypervisor_told_of_a_machine_is_read_with_who_stopped_it() {
+fn old_vm_observation_keeps_who_stopped_it() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/6ca263c/vm-stopped-by-person.recording");
     let recording = Recording::read(&file).unwrap();
     let turns =
@@ -141,61 +150,63 @@ fn what_a_hypervisor_told_of_a_machine_is_read_with_who_stopped_it() {
     assert_eq!((stopped.id, stopped.cpu_units, stopped.qmp_responds), (0, Some(1_024), None));
 }
 
-/// The program's settings from a configuration that a released version ran with, and what it warns of.
-fn configured(commit: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
-    let load = |folder: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, folder);
-    let (config, playbooks) = compose::read(&older(commit).join("defib.yaml"), load).unwrap();
-    let armed = compose::armed(&config.clusters[0], &playbooks).map(|one| one.name.clone()).collect();
-    let told = compose::not_armed(&config, &playbooks);
+/// Loads a released version's configuration. Returns the allowed playbooks, the warnings about playbooks that are no
+/// longer allowed, and those about renamed keys.
+fn load_release_config(commit: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
+    let load = |dir: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir);
+    let (config, playbooks) = compose::load_config(&fixture_dir(commit).join("defib.yaml"), load).unwrap();
+    let allowed =
+        compose::allowed_playbooks(&config.clusters[0], &playbooks).map(|playbook| playbook.name.clone()).collect();
+    let warnings = compose::not_allowed_warnings(&config, &playbooks);
     let renamed: Vec<_> = playbooks.iter().filter_map(playbook::deprecation_warning).collect();
-    assert_eq!(compose::warnings(&config, &playbooks), [told.clone(), renamed.clone()].concat());
-    (armed, told, renamed)
+    assert_eq!(compose::config_warnings(&config, &playbooks), [warnings.clone(), renamed.clone()].concat());
+    (allowed, warnings, renamed)
 }
 
 #[test]
-fn a_configuration_with_playbooks_of_ones_own_is_read_and_what_is_no_longer_armed_is_told() {
-    let (armed, told, renamed) = configured("360212b");
-    assert_eq!(armed, ["restart-kubelet"], "both others are a person's own");
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert!(told.iter().all(|text| text.contains("move it from `arm` to `arm-unproven`")), "{told:?}");
+fn old_config_loads_and_warns_about_disallowed_playbooks() {
+    let (allowed, warnings, renamed) = load_release_config("360212b");
+    assert_eq!(allowed, ["restart-kubelet"], "both others are a person's own");
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings.iter().all(|text| text.contains("move it from `arm` to `arm-unproven`")), "{warnings:?}");
     assert_eq!(renamed.len(), 2, "{renamed:?}");
     assert!(renamed.iter().all(|text| text.contains("`otherwise` is now called `on-failure`")), "{renamed:?}");
 
-    let (armed, told, renamed) = configured("bdcaaef6");
-    assert_eq!(armed, ["start-kubelet", "restart-kubelet", "restart-apiserver"]);
-    assert!(told.is_empty() && renamed.is_empty(), "{told:?} {renamed:?}");
+    let (allowed, warnings, renamed) = load_release_config("bdcaaef6");
+    assert_eq!(allowed, ["start-kubelet", "restart-kubelet", "restart-apiserver"]);
+    assert!(warnings.is_empty() && renamed.is_empty(), "{warnings:?} {renamed:?}");
 
-    let (armed, told, renamed) = configured("d08f6dbb");
-    assert_eq!(armed, ["restart-kubelet", "restart-apiserver"]);
-    assert!(told.is_empty() && renamed.is_empty(), "{told:?} {renamed:?}");
+    let (allowed, warnings, renamed) = load_release_config("d08f6dbb");
+    assert_eq!(allowed, ["restart-kubelet", "restart-apiserver"]);
+    assert!(warnings.is_empty() && renamed.is_empty(), "{warnings:?} {renamed:?}");
 }
 
 #[test]
 fn the_example_configuration_and_the_shipped_playbooks_still_load() {
-    let config = defib::config::load_config(&older("d08f6dbb").join("defib.example.yaml")).unwrap();
+    let config = defib::config::load_config(&fixture_dir("d08f6dbb").join("defib.example.yaml")).unwrap();
     assert!(!config.clusters.is_empty());
-    let playbooks = playbook::load_playbooks(&[], Some(&older("d08f6dbb").join("shipped-playbooks"))).unwrap();
+    let playbooks = playbook::load_playbooks(&[], Some(&fixture_dir("d08f6dbb").join("shipped-playbooks"))).unwrap();
     assert_eq!(playbooks.len(), 19);
 }
 
 #[test]
 fn a_recording_with_workers_and_oom_kills_replays_the_same() {
-    let recording = Recording::read(&older("d08f6dbb").join("rehearsal-incident-b.recording")).unwrap();
+    let recording = Recording::read(&fixture_dir("d08f6dbb").join("rehearsal-incident-b.recording")).unwrap();
     let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
-    let settings = replay::settings(&recording.header, playbook::load_recorded(&texts, None).unwrap());
-    let played = replay::play(&recording, &settings, &settings);
-    assert!(played.turns > 1_000 && played.differs.is_none(), "{played:?}");
+    let settings = replay::recorded_settings(&recording.header, playbook::load_recorded(&texts, None).unwrap());
+    let result = replay::replay_recording(&recording, &settings, &settings);
+    assert!(result.turns > 1_000 && result.action_diff.is_none(), "{result:?}");
 }
 
 /// `bdcaaef6` ignored a VM's CPU pressure as soon as its guest reported any steal time, and so acted later.
 #[test]
 fn a_replay_says_when_a_corrected_rule_decides_differently() {
     let replay = |arguments: &[&str]| {
-        let file = older("bdcaaef6").join("rehearsal-incident-a.recording");
+        let file = fixture_dir("bdcaaef6").join("rehearsal-incident-a.recording");
         let output =
             Command::new(env!("CARGO_BIN_EXE_defib")).arg("replay").arg(file).args(arguments).output().unwrap();
-        let words = String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
-        (output.status.code().unwrap(), words)
+        let text = String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        (output.status.code().unwrap(), text)
     };
     let (code, text) = replay(&[]);
     assert!(code == 1 && text.contains("this version of defib decides differently from the one"), "{text}");
@@ -205,11 +216,11 @@ fn a_replay_says_when_a_corrected_rule_decides_differently() {
 
 #[test]
 fn evidence_and_received_logs_are_shown() {
-    let room = tempfile::tempdir().unwrap();
+    let tempdir = tempfile::tempdir().unwrap();
     let mut copy = Command::new("cp");
-    assert!(copy.arg("-R").arg(older("d08f6dbb").join(".")).arg(room.path()).status().unwrap().success());
+    assert!(copy.arg("-R").arg(fixture_dir("d08f6dbb").join(".")).arg(tempdir.path()).status().unwrap().success());
     let defib = |arguments: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_defib")).args(arguments).current_dir(&room).output().unwrap();
+        let output = Command::new(env!("CARGO_BIN_EXE_defib")).args(arguments).current_dir(&tempdir).output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     let logs = defib(&["--config", "defib.yaml", "logs", "cp2"]);

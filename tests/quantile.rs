@@ -1,10 +1,11 @@
-//! Our quantiles are Prometheus's: equal to what promtool computed on the same data, and true to what a quantile is.
+//! Tests that defib's quantiles equal what promtool computed on the same data, and satisfy the properties of a
+//! quantile.
 
 use defib_engine::observation::HistogramSample;
 use defib_engine::quantile::histogram_quantile;
 use proptest::prelude::*;
 
-/// etcd's bounds in seconds, and the last.
+/// etcd's bucket bounds in seconds, and `+Inf`.
 fn bounds() -> impl Iterator<Item = f64> {
     (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY])
 }
@@ -24,13 +25,13 @@ fn equals_promtool_on_the_same_data() {
         let fields: Vec<_> = line.split(" | ").collect();
         let counts = |text: &str| text.split(' ').map(|count| count.parse().unwrap()).collect::<Vec<f64>>();
         let [q, before, after, expected] = fields.as_slice() else { panic!("line {}: {line}", number + 1) };
-        let ours = histogram_quantile(q.parse().unwrap(), &histogram(&counts(before)), &histogram(&counts(after)));
+        let actual = histogram_quantile(q.parse().unwrap(), &histogram(&counts(before)), &histogram(&counts(after)));
         let expected: f64 = expected.parse().unwrap();
-        match ours {
+        match actual {
             None => assert!(expected.is_nan(), "line {}: none, {expected} by promtool", number + 1),
-            Some(ours) => {
-                let close = (ours - expected).abs() <= 1e-12 * expected.abs().max(ours.abs());
-                assert!(close, "line {}: {ours}, {expected} by promtool", number + 1);
+            Some(actual) => {
+                let close = (actual - expected).abs() <= 1e-12 * expected.abs().max(actual.abs());
+                assert!(close, "line {}: {actual}, {expected} by promtool", number + 1);
                 values += 1;
             }
         }
@@ -38,7 +39,7 @@ fn equals_promtool_on_the_same_data() {
     assert!(values > 40, "only {values} cases have a value");
 }
 
-/// What fell into each bucket before and between the scrapes.
+/// Generates the counts of each bucket before and between two scrapes.
 fn scrapes() -> impl Strategy<Value = (Vec<u32>, Vec<u32>)> {
     let counts = || prop::collection::vec(prop_oneof![Just(0_u32), 0..1_000_u32], 15);
     (counts(), counts())
@@ -74,31 +75,31 @@ proptest! {
     #[test]
     fn rises_with_its_rank((before, between) in scrapes(), a in 0.0..=1.0_f64, b in 0.0..=1.0_f64) {
         let after: Vec<u32> = before.iter().zip(&between).map(|(a, b)| a + b).collect();
-        let of = |q| histogram_quantile(q, &cumulative(&before), &cumulative(&after));
-        prop_assert!(of(a.min(b)) <= of(a.max(b)));
+        let quantile_at = |q| histogram_quantile(q, &cumulative(&before), &cumulative(&after));
+        prop_assert!(quantile_at(a.min(b)) <= quantile_at(a.max(b)));
     }
 
     #[test]
-    fn what_came_before_the_window_does_not_count((before, between) in scrapes(), q in 0.0..=1.0_f64) {
+    fn counts_before_the_window_are_ignored((before, between) in scrapes(), q in 0.0..=1.0_f64) {
         let after: Vec<u32> = before.iter().zip(&between).map(|(a, b)| a + b).collect();
         let fresh = histogram_quantile(q, &cumulative(&[0; 15]), &cumulative(&between));
         prop_assert_eq!(histogram_quantile(q, &cumulative(&before), &cumulative(&after)), fresh);
     }
 
     #[test]
-    fn another_process_gives_no_value((before, between) in scrapes(), q in 0.0..=1.0_f64) {
+    fn counter_reset_gives_no_value((before, between) in scrapes(), q in 0.0..=1.0_f64) {
         let after: Vec<u32> = before.iter().zip(&between).map(|(a, b)| a + b).collect();
         prop_assume!(before != after);
         prop_assert_eq!(histogram_quantile(q, &cumulative(&after), &cumulative(&before)), None);
     }
 
     #[test]
-    fn whatever_a_target_says_is_survived(
+    fn never_panics_on_arbitrary_buckets(
         a in prop::collection::vec((any::<f64>(), any::<f64>()), 0..20),
         b in prop::collection::vec((any::<f64>(), any::<f64>()), 0..20),
         q in any::<f64>(),
     ) {
-        let of = |buckets: Vec<(f64, f64)>| HistogramSample { buckets, sum: 0.0, count: 0.0 };
-        let _ = histogram_quantile(q, &of(a), &of(b));
+        let to_histogram = |buckets: Vec<(f64, f64)>| HistogramSample { buckets, sum: 0.0, count: 0.0 };
+        let _ = histogram_quantile(q, &to_histogram(a), &to_histogram(b));
     }
 }

@@ -1,10 +1,10 @@
-//! The walls of the house as a test: which part may know which, what must have a scenario and a line in the reference.
+//! Repository lints: architecture rules, scenario coverage, and generated documentation.
 //!
-//! `tests/tidy/walls.rs` has the walls, `tests/tidy/said.rs` what the scenarios must show, `tests/tidy/reference.rs`
-//! the reference, `tests/tidy/alerts.rs` the alert rules, `tests/tidy/shape.rs` how wide and long code may be,
-//! `tests/tidy/keys.rs` the tables of keys, `tests/tidy/pages.rs` what the other pages name,
-//! `tests/tidy/wrap.rs` how wide a page may be.
-//! Every wall is broken here once on purpose: one that cannot fail guards nothing.
+//! `tests/tidy/walls.rs` has the architecture rules, `tests/tidy/said.rs` the scenario coverage,
+//! `tests/tidy/reference.rs` the reference, `tests/tidy/alerts.rs` the alert rules, `tests/tidy/shape.rs` the limits on
+//! line width and function length, `tests/tidy/keys.rs` the tables of configuration keys, `tests/tidy/pages.rs` the
+//! checks of other pages, and `tests/tidy/wrap.rs` the Markdown line width. Every rule is also tested against a
+//! violation, to show that it can fail.
 
 #[path = "tidy/alerts.rs"]
 mod alerts;
@@ -33,12 +33,13 @@ use std::path::{Path, PathBuf};
 
 use defib_engine::diagnosis;
 use defib_engine::proof::PlaybookProof;
-use walls::Source;
+use walls::SourceFile;
 
-/// A wall, a source that breaks it, and one that does not.
-type Wall = (fn(&[Source]) -> Vec<String>, (&'static str, &'static str), (&'static str, &'static str));
+/// An architecture rule, a source that violates it, and one that does not.
+type ArchitectureRuleCase =
+    (fn(&[SourceFile]) -> Vec<String>, (&'static str, &'static str), (&'static str, &'static str));
 
-const WALLS: &[Wall] = &[
+const RULE_CASES: &[ArchitectureRuleCase] = &[
     (
         walls::engine_is_pure,
         ("src/engine/x.rs", "//! X.\nuse std::time::Instant;\n"),
@@ -46,7 +47,7 @@ const WALLS: &[Wall] = &[
     ),
     (walls::engine_is_pure, ("src/engine/x.rs", "use std::{fmt, fs};"), ("src/driver.rs", "use std::fs;")),
     (
-        walls::engine_stands_in_layers,
+        walls::engine_respects_layers,
         ("src/engine/view.rs", "use crate::time::Now;\nuse crate::fleet::Fleet;\n"),
         (
             "src/engine/fleet.rs",
@@ -54,17 +55,17 @@ const WALLS: &[Wall] = &[
         ),
     ),
     (
-        walls::engine_stands_in_layers,
+        walls::engine_respects_layers,
         ("src/engine/diagnosis/x.rs", "    crate::check::requirement(name)"),
         ("src/engine/check/x.rs", "use crate::playbook::Playbook;"),
     ),
     (
-        walls::engine_stands_in_layers,
+        walls::engine_respects_layers,
         ("src/engine/view.rs", "use crate::{time, fleet};"),
         ("src/engine/playbook.rs", "use crate::check::Check;"),
     ),
     (
-        walls::drivers_stay_behind_the_seam,
+        walls::drivers_are_used_through_their_trait,
         ("src/clusters/execute/x.rs", "use crate::hypervisor::proxmox::api;"),
         ("src/clusters/execute/x.rs", "use crate::hypervisor::Order;"),
     ),
@@ -79,7 +80,7 @@ const WALLS: &[Wall] = &[
         ("src/cli/x.rs", "use crate::execute;"),
     ),
     (
-        walls::shows_read_no_machine,
+        walls::presentation_avoids_engine_internals,
         ("src/show/metrics.rs", "use defib_engine::fleet::Fleet;"),
         ("src/show/metrics.rs", "use defib_engine::status::Status;"),
     ),
@@ -89,87 +90,89 @@ const WALLS: &[Wall] = &[
         ("src/daemon.rs", "use crate::driver::Driver;"),
     ),
     (
-        walls::the_command_line_knows_no_listener,
+        walls::cli_does_not_use_web,
         ("src/cli/call.rs", "use crate::web::socket;"),
         ("src/cli/call.rs", "use crate::api::socket;"),
     ),
     (
-        walls::every_guard_is_in_force,
+        walls::guards_are_never_disabled,
         ("src/compose.rs", "guards: Guards::all_but(\"quorum\"),"),
         ("tests/simulation/simulation.rs", "Guards::all_but(name)"),
     ),
     (
-        walls::modes_are_set,
+        walls::file_modes_are_explicit,
         ("src/clusters/execute/x.rs", "    std::fs::write(&file, text)?;"),
         ("src/clusters/execute/x.rs", "    private::write(&file, text)?;"),
     ),
-    (walls::modules_say_why, ("src/x.rs", "use std::fmt;\n"), ("src/x.rs", "//! Why.\n")),
+    (walls::modules_have_doc_comments, ("src/x.rs", "use std::fmt;\n"), ("src/x.rs", "//! Why.\n")),
     (
         walls::only_the_command_line_prints,
         ("src/daemon.rs", "    println!(\"x\");"),
         ("src/cli/x.rs", "    println!(\"x\");"),
     ),
     (
-        walls::no_sentence_is_read,
+        walls::own_messages_are_not_parsed,
         ("src/show/report/x.rs", "    if one.why.contains(\"not asked\") {"),
         ("src/clusters/observe/x.rs", "    if line.contains(\"out of memory\") {"),
     ),
     (
-        walls::no_sentence_is_read,
+        walls::own_messages_are_not_parsed,
         ("src/show/notify/x.rs", "    if one.why.contains(\"asked\") {"),
         ("src/show/notify/x.rs", "    if one.name.contains(\"asked\") {"),
     ),
     (
-        walls::no_sentence_is_read,
+        walls::own_messages_are_not_parsed,
         ("src/engine/x.rs", "    holds.iter().all(|hold| hold.check == \"authority\")"),
         ("src/engine/x.rs", "    holds.iter().all(|hold| hold.check == AUTHORITY)"),
     ),
 ];
 
 #[test]
-fn every_wall_stands() -> Result<(), String> {
-    let sources = sources()?;
+fn architecture_rules_hold() -> Result<(), String> {
+    let sources = read_sources()?;
     assert!(sources.len() > 50, "only {} sources were found", sources.len());
-    let mut broken: Vec<String> = WALLS.iter().flat_map(|(wall, _, _)| wall(&sources)).collect();
-    broken.extend(walls::files_are_short(&sources));
-    broken.extend(walls::engine_depends_on_nothing(&read(&root().join("src/engine/Cargo.toml"))?));
-    broken.sort();
-    broken.dedup();
-    assert!(broken.is_empty(), "walls are broken:\n{}", broken.join("\n"));
+    let mut violations: Vec<String> = RULE_CASES.iter().flat_map(|(rule, _, _)| rule(&sources)).collect();
+    violations.extend(walls::files_are_short(&sources));
+    violations.extend(walls::engine_depends_on_nothing(&read_file(&repo_root().join("src/engine/Cargo.toml"))?));
+    violations.sort();
+    violations.dedup();
+    assert!(violations.is_empty(), "walls are broken:\n{}", violations.join("\n"));
     Ok(())
 }
 
 #[test]
-fn every_wall_can_break() {
-    let one = |(path, text): (&str, &str)| [Source { path: path.to_owned(), text: text.to_owned() }];
-    for (index, (wall, bad, good)) in WALLS.iter().enumerate() {
-        assert_eq!(wall(&one(*bad)).len(), 1, "wall {index} lets {bad:?} through");
-        assert_eq!(wall(&one(*good)), Vec::<String>::new(), "wall {index}");
+fn architecture_rules_detect_violations() {
+    let source_of = |(path, text): (&str, &str)| [SourceFile { path: path.to_owned(), text: text.to_owned() }];
+    for (index, (rule, bad, good)) in RULE_CASES.iter().enumerate() {
+        assert_eq!(rule(&source_of(*bad)).len(), 1, "wall {index} lets {bad:?} through");
+        assert_eq!(rule(&source_of(*good)), Vec::<String>::new(), "wall {index}");
     }
     let long = "x\n".repeat(601);
-    assert_eq!(walls::files_are_short(&one(("src/x.rs", &long))).len(), 1);
-    assert!(walls::files_are_short(&one(("src/x/tests.rs", &long))).is_empty());
-    assert!(walls::files_are_short(&one(("src/x.rs", &format!("#[cfg(test)]\n{long}")))).is_empty());
+    assert_eq!(walls::files_are_short(&source_of(("src/x.rs", &long))).len(), 1);
+    assert!(walls::files_are_short(&source_of(("src/x/tests.rs", &long))).is_empty());
+    assert!(walls::files_are_short(&source_of(("src/x.rs", &format!("#[cfg(test)]\n{long}")))).is_empty());
     assert_eq!(walls::engine_depends_on_nothing("[dependencies]\nrand = \"1\"\n").len(), 1);
 }
 
 #[test]
 fn every_module_of_the_engine_has_its_layer() -> Result<(), String> {
-    let lib = read(&root().join("src/engine/lib.rs"))?;
+    let lib = read_file(&repo_root().join("src/engine/lib.rs"))?;
     let module = |line: &str| Some(line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';')?.to_owned());
     let mut modules: Vec<String> = lib.lines().filter_map(module).collect();
-    let mut layered: Vec<&str> = walls::layered().collect();
+    let mut in_layers: Vec<&str> = walls::modules_by_layer().collect();
     modules.sort();
-    layered.sort_unstable();
-    assert_eq!(modules, layered, "src/engine/lib.rs, and the layers of tests/tidy/walls.rs");
-    let sources = sources()?;
-    let uses = walls::engine_uses(&sources);
-    let mute = layered.iter().filter(|module| !uses.iter().any(|one| one.from == **module || one.to == **module));
-    assert_eq!(mute.collect::<Vec<_>>(), Vec::<&&str>::new(), "no use of these was read");
-    let [one, other] = walls::CIRCLE;
-    for (from, to) in [(one, other), (other, one)] {
+    in_layers.sort_unstable();
+    assert_eq!(modules, in_layers, "src/engine/lib.rs, and the layers of tests/tidy/walls.rs");
+    let sources = read_sources()?;
+    let uses = walls::engine_dependencies(&sources);
+    let unused = in_layers
+        .iter()
+        .filter(|module| !uses.iter().any(|dependency| dependency.from == **module || dependency.to == **module));
+    assert_eq!(unused.collect::<Vec<_>>(), Vec::<&&str>::new(), "no use of these was read");
+    let [first, second] = walls::ALLOWED_CYCLE;
+    for (from, to) in [(first, second), (second, first)] {
         assert!(
-            uses.iter().any(|one| one.from == from && one.to == to),
+            uses.iter().any(|dependency| dependency.from == from && dependency.to == to),
             "{from} no longer uses {to}: no circle is left"
         );
     }
@@ -177,46 +180,48 @@ fn every_module_of_the_engine_has_its_layer() -> Result<(), String> {
 }
 
 #[test]
-fn everything_that_can_be_said_has_a_scenario() -> Result<(), String> {
-    let scenarios = scenarios()?;
-    let missing = said::missing(&scenarios)?;
+fn every_engine_output_has_a_scenario() -> Result<(), String> {
+    let scenarios = read_scenarios()?;
+    let missing = said::uncovered_outputs(&scenarios)?;
     assert!(missing.is_empty(), "no scenario shows\n{}", missing.join("\n"));
-    let all = said::wanted()?;
+    let required = said::required_outputs()?;
     assert!(
-        all.len() > 2 * (diagnosis::ALL_RULES.len() + defib::playbook::BUILTIN_PLAYBOOKS.len()),
+        required.len() > 2 * (diagnosis::ALL_RULES.len() + defib::playbook::BUILTIN_PLAYBOOKS.len()),
         "only {} are wanted",
-        all.len()
+        required.len()
     );
-    assert_eq!(said::missing("")?.len(), all.len(), "without scenarios all of them are missed");
-    // What is only asked for, or only said of another, is not shown.
-    let asked = scenarios.lines().filter(|line| line.starts_with("> ")).collect::<Vec<_>>().join("\n");
-    assert_eq!(said::missing(&asked)?.len(), all.len(), "input shows nothing");
+    assert_eq!(said::uncovered_outputs("")?.len(), required.len(), "without scenarios all of them are missed");
+    // Input lines do not count as coverage.
+    let input_only = scenarios.lines().filter(|line| line.starts_with("> ")).collect::<Vec<_>>().join("\n");
+    assert_eq!(said::uncovered_outputs(&input_only)?.len(), required.len(), "input shows nothing");
     Ok(())
 }
 
 #[test]
-fn the_reference_says_what_the_tables_say() -> Result<(), String> {
-    let folder = root().join("docs/reference");
-    let pages = reference::pages()?;
-    let rules = alerts::rules(&read(&root().join(alerts::FILE))?)?;
-    let manual = keys::page(&read(&root().join(keys::FILE))?)?;
-    let made = pages.iter().map(|(name, page)| (folder.join(name), page));
-    for (file, page) in made.chain([(root().join(alerts::FILE), &rules), (root().join(keys::FILE), &manual)]) {
+fn reference_docs_are_up_to_date() -> Result<(), String> {
+    let dir = repo_root().join("docs/reference");
+    let pages = reference::generate_pages()?;
+    let rules = alerts::generate_rules(&read_file(&repo_root().join(alerts::RULES_FILE))?)?;
+    let manual = keys::regenerate_page(&read_file(&repo_root().join(keys::CONFIG_DOC))?)?;
+    let generated = pages.iter().map(|(name, page)| (dir.join(name), page));
+    for (file, page) in
+        generated.chain([(repo_root().join(alerts::RULES_FILE), &rules), (repo_root().join(keys::CONFIG_DOC), &manual)])
+    {
         if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
             assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
             std::fs::write(&file, page).map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        let written = read(&file)?;
+        let written = read_file(&file)?;
         let differs = written.lines().zip(page.lines()).position(|(written, page)| written != page);
         assert!(written == *page, "{} differs near line {}", file.display(), differs.unwrap_or_default() + 1);
     }
-    assert_eq!(files(folder, "md")?.len(), pages.len(), "docs/reference holds only what is made here");
+    assert_eq!(find_files(dir, "md")?.len(), pages.len(), "docs/reference holds only what is made here");
     Ok(())
 }
 
 #[test]
 fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
-    let drills = read(&root().join("tests/e2e/main.rs"))?;
+    let drills = read_file(&repo_root().join("tests/e2e/main.rs"))?;
     let shipped = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?;
     let named: Vec<&str> = shipped
@@ -233,22 +238,21 @@ fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
 }
 
 #[test]
-fn every_claim_of_safety_names_a_defender_that_exists() -> Result<(), String> {
-    let page = read(&root().join("docs/safety.md"))?;
+fn every_safety_claim_links_to_an_existing_test() -> Result<(), String> {
+    let page = read_file(&repo_root().join("docs/safety.md"))?;
     let claims = page.split("\n### ").skip(1).map(|claim| claim.split("\n## ").next().unwrap_or_default());
     let claims: Vec<&str> = claims.collect();
     assert!(claims.len() >= 9, "only {} claims were found", claims.len());
-    let wrong: Vec<String> = claims.iter().flat_map(|claim| undefended(claim)).collect();
-    assert!(wrong.is_empty(), "docs/safety.md:\n{}", wrong.join("\n"));
+    let problems: Vec<String> = claims.iter().flat_map(|claim| claim_link_problems(claim)).collect();
+    assert!(problems.is_empty(), "docs/safety.md:\n{}", problems.join("\n"));
     for bad in ["1. Bold", "1. Gone\n[x](../tests/gone.txt)", "1. Renamed\n[`no_such_test_name`](../tests/crash.rs)"] {
-        assert_eq!(undefended(bad).len(), 1, "{bad:?} passes");
+        assert_eq!(claim_link_problems(bad).len(), 1, "{bad:?} passes");
     }
     Ok(())
 }
 
-/// What is wrong with a claim's links: none at all, a file that does not exist, a name in backticks that its file
-/// lacks.
-fn undefended(claim: &str) -> Vec<String> {
+/// Returns the problems with a claim's links: no link, a missing file, or a name in backticks that the file lacks.
+fn claim_link_problems(claim: &str) -> Vec<String> {
     let title = claim.lines().next().unwrap_or_default();
     let links: Vec<(&str, &str)> = claim
         .split("](../")
@@ -261,7 +265,7 @@ fn undefended(claim: &str) -> Vec<String> {
     if links.is_empty() {
         return vec![format!("{title}: nothing defends it")];
     }
-    let wrong = |(name, path): &(&str, &str)| match read(&root().join(path)) {
+    let check_link = |(name, path): &(&str, &str)| match read_file(&repo_root().join(path)) {
         Err(error) => Some(format!("{title}: {error}")),
         Ok(text) => {
             let code = name.strip_prefix('`').and_then(|name| name.strip_suffix('`'));
@@ -269,44 +273,44 @@ fn undefended(claim: &str) -> Vec<String> {
             absent.then(|| format!("{title}: {path} has no {name}"))
         }
     };
-    links.iter().filter_map(wrong).collect()
+    links.iter().filter_map(check_link).collect()
 }
 
-fn root() -> PathBuf {
+fn repo_root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn read(file: &Path) -> Result<String, String> {
+fn read_file(file: &Path) -> Result<String, String> {
     std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
 }
 
-/// Every file below a folder whose name ends in `.EXTENSION`, in order.
-fn files(folder: PathBuf, extension: &str) -> Result<Vec<PathBuf>, String> {
+/// Returns every file below a directory with this extension, sorted.
+fn find_files(dir: PathBuf, extension: &str) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
-    let mut folders = vec![folder];
-    while let Some(folder) = folders.pop() {
-        let entries = std::fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        let (within, here): (Vec<_>, Vec<_>) =
+    let mut pending = vec![dir];
+    while let Some(dir) = pending.pop() {
+        let entries = std::fs::read_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+        let (subdirs, dir_files): (Vec<_>, Vec<_>) =
             entries.flatten().map(|entry| entry.path()).partition(|path| path.is_dir());
-        folders.extend(within);
-        files.extend(here.into_iter().filter(|path| path.extension().is_some_and(|end| end == extension)));
+        pending.extend(subdirs);
+        files.extend(dir_files.into_iter().filter(|path| path.extension().is_some_and(|actual| actual == extension)));
     }
     files.sort();
     Ok(files)
 }
 
-/// All scenarios, one after the other.
-fn scenarios() -> Result<String, String> {
-    files(root().join("tests/scenarios"), "txt")?.iter().map(|path| read(path)).collect()
+/// Returns all scenarios, concatenated.
+fn read_scenarios() -> Result<String, String> {
+    find_files(repo_root().join("tests/scenarios"), "txt")?.iter().map(|path| read_file(path)).collect()
 }
 
 /// Every Rust file of the workspace.
-fn sources() -> Result<Vec<Source>, String> {
-    let mut paths = files(root().join("src"), "rs")?;
-    paths.extend(files(root().join("tests"), "rs")?);
+fn read_sources() -> Result<Vec<SourceFile>, String> {
+    let mut paths = find_files(repo_root().join("src"), "rs")?;
+    paths.extend(find_files(repo_root().join("tests"), "rs")?);
     let source = |path: &PathBuf| {
-        let shown = path.strip_prefix(root()).unwrap_or(path).to_string_lossy().into_owned();
-        Ok(Source { path: shown, text: read(path)? })
+        let relative = path.strip_prefix(repo_root()).unwrap_or(path).to_string_lossy().into_owned();
+        Ok(SourceFile { path: relative, text: read_file(path)? })
     };
     paths.iter().map(source).collect()
 }

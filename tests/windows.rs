@@ -1,8 +1,7 @@
-//! What is counted over a window is what Prometheus counts: `changes()` of who holds the address, `resets()` of a
-//! machine's processor time, and the `increase()` of a term and of a container's restarts, which only rise, between
-//! samples and without its extrapolation.
+//! Checks that windowed counts match Prometheus: `changes()` of the VIP holder, `resets()` of a machine's CPU time, and
+//! `increase()` (without extrapolation) of the monotonic etcd term and container restart count.
 //!
-//! Prometheus's definitions are written out here, over the samples themselves; `tests/quantile.rs` has its quantiles.
+//! Prometheus's definitions are implemented here on the raw samples. `tests/quantile.rs` covers its quantiles.
 
 use defib_engine::observation::{
     APISERVER, ApiserverStatus, CpuTimes, EtcdStatus, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome,
@@ -13,10 +12,10 @@ use defib_engine::window::SampleWindows;
 use proptest::prelude::*;
 
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
-/// Between two samples, in ms.
-const STEP: u64 = 1_000;
+/// The sample interval.
+const STEP_MS: u64 = 1_000;
 
-fn see(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: ProbeKind, facts: ProbeData) {
+fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: ProbeKind, facts: ProbeData) {
     let at = MonotonicTime(at);
     windows.observe(&Observation {
         target,
@@ -28,64 +27,64 @@ fn see(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: ProbeKin
     });
 }
 
-fn node(name: &str) -> ProbeTarget {
+fn node_target(name: &str) -> ProbeTarget {
     ProbeTarget::Node("prod".to_owned(), name.to_owned())
 }
 
-/// How many samples of the window differ from the one before them.
-fn pairs<T>(samples: &[T], from: usize, counts: impl Fn(&T, &T) -> bool) -> usize {
+/// Counts the samples in the window for which `predicate` holds, compared with the previous sample.
+fn count_pairs<T>(samples: &[T], from: usize, predicate: impl Fn(&T, &T) -> bool) -> usize {
     let numbered = samples.windows(2).enumerate().filter(|(index, _)| index + 1 >= from);
-    numbered.filter(|(_, pair)| counts(&pair[0], &pair[1])).count()
+    numbered.filter(|(_, pair)| predicate(&pair[0], &pair[1])).count()
 }
 
 proptest! {
     #[test]
-    fn moves_of_the_address_are_changes(holders in prop::collection::vec(0..3_usize, 1..60), from in 1..60_usize) {
+    fn vip_moves_match_changes(holders in prop::collection::vec(0..3_usize, 1..60), from in 1..60_usize) {
         let mut windows = SampleWindows::default();
         for name in NODES {
-            let own = ApiserverStatus { certificate_sha256: name.to_owned(), ..ApiserverStatus::default() };
-            see(&mut windows, 0, node(name), ProbeKind::Apiserver, ProbeData::Apiserver(own));
+            let apiserver = ApiserverStatus { certificate_sha256: name.to_owned(), ..ApiserverStatus::default() };
+            observe(&mut windows, 0, node_target(name), ProbeKind::Apiserver, ProbeData::Apiserver(apiserver));
         }
         for (index, holder) in holders.iter().enumerate() {
-            let shown = VipStatus { certificate_sha256: NODES[*holder].to_owned(), ..VipStatus::default() };
-            see(&mut windows, index as u64 * STEP, ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, ProbeData::Vip(shown));
+            let vip = VipStatus { certificate_sha256: NODES[*holder].to_owned(), ..VipStatus::default() };
+            observe(&mut windows, index as u64 * STEP_MS, ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, ProbeData::Vip(vip));
         }
-        let counted = windows.vip_moves_since(MonotonicTime(from as u64 * STEP)).count();
-        prop_assert_eq!(counted, pairs(&holders, from, |before, now| before != now));
+        let counted = windows.vip_moves_since(MonotonicTime(from as u64 * STEP_MS)).count();
+        prop_assert_eq!(counted, count_pairs(&holders, from, |before, now| before != now));
     }
 
     #[test]
-    fn starts_of_a_machine_are_resets(times in prop::collection::vec(0..5_u32, 1..60), from in 1..60_usize) {
+    fn reboots_match_resets(times in prop::collection::vec(0..5_u32, 1..60), from in 1..60_usize) {
         let mut windows = SampleWindows::default();
         for (index, idle_s) in times.iter().enumerate() {
             let cpu = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
             let machine = ProbeData::TalosMachine(Box::new(TalosMachine { cpu, ..TalosMachine::default() }));
-            see(&mut windows, index as u64 * STEP, node("cp1"), ProbeKind::TalosMachine, machine);
+            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::TalosMachine, machine);
         }
-        let counted = windows.boots_since(&"cp1".to_owned(), MonotonicTime(from as u64 * STEP));
-        prop_assert_eq!(counted, pairs(&times, from, |before, now| now < before));
+        let counted = windows.boots_since(&"cp1".to_owned(), MonotonicTime(from as u64 * STEP_MS));
+        prop_assert_eq!(counted, count_pairs(&times, from, |before, now| now < before));
     }
 
     #[test]
-    fn starts_of_an_api_server_are_the_increase_of_its_restarts(
+    fn apiserver_starts_match_restart_increase(
         steps in prop::collection::vec((0..2_u64, any::<bool>()), 1..60),
         from in 1..60_usize,
     ) {
         let mut windows = SampleWindows::default();
         let mut restarts = 0;
         // What a kubelet counts: a restart is seen once its container runs.
-        let mut seen: Vec<u64> = Vec::new();
-        for (index, (more, running)) in steps.iter().enumerate() {
-            restarts += more;
+        let mut observed: Vec<u64> = Vec::new();
+        for (index, (increment, running)) in steps.iter().enumerate() {
+            restarts += increment;
             let id = format!("container-{restarts}");
             let container = PodContainer { name: "kube-apiserver".to_owned(), id, running: *running, ..PodContainer::default() };
-            see(&mut windows, index as u64 * STEP, node("cp1"), ProbeKind::TalosContainers,
+            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::TalosContainers,
                 ProbeData::TalosContainers(vec![container]));
-            seen.push(if *running { restarts } else { seen.last().copied().unwrap_or(u64::MAX) });
+            observed.push(if *running { restarts } else { observed.last().copied().unwrap_or(u64::MAX) });
         }
         // Several restarts between two samples are one start that was seen: a sample has one container.
-        let rises = pairs(&seen, from, |before, now| *before != u64::MAX && now > before);
-        prop_assert_eq!(windows.starts_since(&"cp1".to_owned(), APISERVER, MonotonicTime(from as u64 * STEP)).count(), rises);
+        let rises = count_pairs(&observed, from, |before, now| *before != u64::MAX && now > before);
+        prop_assert_eq!(windows.starts_since(&"cp1".to_owned(), APISERVER, MonotonicTime(from as u64 * STEP_MS)).count(), rises);
     }
 
     #[test]
@@ -97,12 +96,12 @@ proptest! {
             term += rise;
             terms.push(term);
             let status = EtcdStatus { cluster_id: 1, term, ..EtcdStatus::default() };
-            // Whichever member tells it.
-            let told_by = node(NODES[index % NODES.len()]);
-            see(&mut windows, index as u64 * STEP, told_by, ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status));
+            // Any member may report the term.
+            let reporter = node_target(NODES[index % NODES.len()]);
+            observe(&mut windows, index as u64 * STEP_MS, reporter, ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status));
         }
         // The sample before the window is where the increase begins.
-        let begins = terms.get(from.min(terms.len()) - 1).copied().unwrap_or(term);
-        prop_assert_eq!(windows.elections_since(MonotonicTime(from as u64 * STEP)), term - begins);
+        let initial_term = terms.get(from.min(terms.len()) - 1).copied().unwrap_or(term);
+        prop_assert_eq!(windows.elections_since(MonotonicTime(from as u64 * STEP_MS)), term - initial_term);
     }
 }

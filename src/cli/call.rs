@@ -1,8 +1,8 @@
-//! Requests to the daemon over the socket beside its journal.
+//! Client for the daemon's Unix socket, which is next to the journal.
 //!
-//! Each question has its own connection, one deadline and a limit of bytes. "No daemon listens" is a result of its own,
-//! because the command may then do its work itself. A daemon locks the journal before it listens. So while the journal
-//! is locked, a daemon may listen *soon*, and the command waits for it.
+//! Each request has its own connection, deadline and size limit. "No daemon is listening" is a distinct error, because
+//! the command may then do the work itself. The daemon locks the journal before it listens, so the client retries while
+//! the journal is locked.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,231 +16,241 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::net::UnixStream;
 
-use super::{Exit, error_line};
+use super::{CliExit, print_error};
 use crate::api::{self, API_PATH_PREFIX, CONFIG_MISMATCH_HINT, CommandOutcome, CommandRequest, CommandResponse};
 use crate::config::Config;
 use crate::journal;
 use crate::user;
 
-/// Longer than the daemon itself waits for its loop.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// After this wait a message says that the daemon has not answered yet.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How long a process that has locked the journal may take until it listens. In between it reads the journal. This
-/// takes seconds if the journal is long and the machine is busy.
-const LISTENS_WITHIN: Duration = Duration::from_secs(10);
-const LISTENS_EVERY: Duration = Duration::from_millis(100);
-const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Longer than the daemon's own timeout for its main loop.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Delay before printing that the daemon has not responded yet.
+const SLOW_NOTICE_DELAY: Duration = Duration::from_secs(3);
+/// Maximum time between locking the journal and listening. The daemon reads the journal in between, which takes seconds
+/// with a long journal on a busy machine.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Why the daemon did not answer.
+/// A failed request to the daemon.
 #[derive(Debug, Error)]
-pub(super) enum CallError {
-    /// No daemon listens: there is none, or it has just died.
+pub(super) enum DaemonClientError {
+    /// No daemon is running, or it has just exited.
     #[error("no daemon listens on {}", .0.display())]
-    Absent(PathBuf),
+    NotListening(PathBuf),
     /// This user may not open the socket.
     #[error("{} is not yours to open: run this with sudo", .0.display())]
-    Denied(PathBuf),
-    /// Another user's process listens there. Its answers prove nothing, so it gets no request.
+    PermissionDenied(PathBuf),
+    /// Another user's process is listening. Its responses cannot be trusted, so no request is sent.
     #[error(
-        "{} is answered by {by}, who is neither root, nor you, nor shown to own the journal's folder: nothing was asked; \
+        "{} is answered by {user}, who is neither root, nor you, nor shown to own the journal's folder: nothing was asked; \
          see who may write in that folder, and in the one above it",
         socket.display()
     )]
-    Stranger {
-        /// The socket.
+    UntrustedPeer {
         socket: PathBuf,
-        /// The user who listens.
-        by: String,
+        /// The user who owns the listening process.
+        user: String,
     },
-    /// The daemon's answer is whole, but does not have the keys that this program needs.
+    /// The response is valid JSON but lacks fields that this version needs.
     #[error(
         "the daemon that runs is of another version than this command. It still watches, and `defib pause` works. \
          Restart it, as a service with `sudo systemctl restart defib` ({0})"
     )]
-    OtherVersion(serde_json::Error),
+    VersionMismatch(serde_json::Error),
     /// The daemon refuses the request.
     #[error("the daemon refuses: {0}")]
     Refused(String),
-    /// There was no answer, or it came too late, or it could not be read.
-    #[error("the daemon behind {} did not answer: {why}", socket.display())]
-    Failed {
-        /// The socket.
-        socket: PathBuf,
-        /// Why.
-        why: String,
-    },
+    /// The response was missing, late or unreadable.
+    #[error("the daemon behind {} did not answer: {reason}", socket.display())]
+    Failed { socket: PathBuf, reason: String },
 }
 
 /// Sends requests to the daemon of one journal.
 #[derive(Debug)]
-pub(super) struct Caller {
+pub(super) struct DaemonClient {
     journal: PathBuf,
     socket: PathBuf,
-    /// It prints nothing while it waits.
-    silent: bool,
+    /// Suppresses the notice about a slow response.
+    quiet: bool,
 }
 
-impl Caller {
-    pub(super) fn new(journal: &Path) -> Caller {
-        Caller { journal: journal.to_owned(), socket: api::socket_path(journal), silent: false }
+impl DaemonClient {
+    pub(super) fn new(journal: &Path) -> DaemonClient {
+        DaemonClient { journal: journal.to_owned(), socket: api::socket_path(journal), quiet: false }
     }
 
-    /// The same for a screen, which says by itself that the daemon is late.
-    pub(super) fn silent(self) -> Caller {
-        Caller { silent: true, ..self }
+    /// Suppresses the notice about a slow response, for live views that show their own.
+    pub(super) fn quiet(self) -> DaemonClient {
+        DaemonClient { quiet: true, ..self }
     }
 
-    /// The journal's folder.
-    pub(super) fn journal(&self) -> &Path {
+    pub(super) fn journal_dir(&self) -> &Path {
         &self.journal
     }
 
-    /// Reads what is at this path below the root.
-    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CallError> {
-        self.call(Method::GET, path, Bytes::new()).await
+    /// Sends a GET request for `path`, relative to the API root.
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, DaemonClientError> {
+        self.request(Method::GET, path, Bytes::new()).await
     }
 
     /// Sends a command, and waits until it is done or refused.
-    pub(super) async fn command(&self, name: &str, asked: &CommandRequest) -> Result<CommandResponse, CallError> {
-        let body = serde_json::to_vec(asked).map_err(|error| self.failed(error.to_string()))?;
-        self.call(Method::POST, name, Bytes::from(body)).await
+    pub(super) async fn send_command(
+        &self,
+        name: &str,
+        request: &CommandRequest,
+    ) -> Result<CommandResponse, DaemonClientError> {
+        let body = serde_json::to_vec(request).map_err(|error| self.request_failed(error.to_string()))?;
+        self.request(Method::POST, name, Bytes::from(body)).await
     }
 
     /// Requests a preview of the plans. A refusal is an error, because it has no plans.
-    pub(super) async fn preview(&self, asked: &CommandRequest) -> Result<CommandResponse, CallError> {
-        let answer = self.command("recover", asked).await?;
+    pub(super) async fn preview(&self, request: &CommandRequest) -> Result<CommandResponse, DaemonClientError> {
+        let answer = self.send_command("recover", request).await?;
         match answer.outcome {
-            CommandOutcome::Refused | CommandOutcome::Unknown => Err(CallError::Refused(answer.text)),
+            CommandOutcome::Refused | CommandOutcome::Unknown => Err(DaemonClientError::Refused(answer.text)),
             _ => Ok(answer),
         }
     }
 
-    async fn call<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T, CallError> {
-        let began = tokio::time::Instant::now();
+    async fn request<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<T, DaemonClientError> {
+        let started = tokio::time::Instant::now();
         loop {
-            let exchange = self.exchange(method.clone(), path, body.clone());
-            let exchange = async { if self.silent { exchange.await } else { told_while_waiting(exchange).await } };
-            match tokio::time::timeout(ANSWER_WITHIN, exchange).await {
-                Ok(Err(CallError::Absent(_))) if self.starting(began.elapsed()) => {
-                    tokio::time::sleep(LISTENS_EVERY).await;
+            let attempt = self.send_once(method.clone(), path, body.clone());
+            let attempt = async { if self.quiet { attempt.await } else { with_slow_notice(attempt).await } };
+            match tokio::time::timeout(RESPONSE_TIMEOUT, attempt).await {
+                Ok(Err(DaemonClientError::NotListening(_))) if self.is_daemon_starting(started.elapsed()) => {
+                    tokio::time::sleep(CONNECT_INTERVAL).await;
                 }
                 Ok(answer) => {
                     return serde_json::from_slice(&answer?).map_err(|error| match error.is_data() {
-                        true => CallError::OtherVersion(error),
-                        false => self.failed(error.to_string()),
+                        true => DaemonClientError::VersionMismatch(error),
+                        false => self.request_failed(error.to_string()),
                     });
                 }
-                Err(_) => return Err(self.failed(format!("nothing came within {} s", ANSWER_WITHIN.as_secs()))),
+                Err(_) => {
+                    return Err(self.request_failed(format!("nothing came within {} s", RESPONSE_TIMEOUT.as_secs())));
+                }
             }
         }
     }
 
     /// Whether a process has locked the journal and may listen soon.
-    fn starting(&self, waited: Duration) -> bool {
-        waited < LISTENS_WITHIN && journal::writer_pid(&self.journal).is_some()
+    fn is_daemon_starting(&self, waited: Duration) -> bool {
+        waited < STARTUP_TIMEOUT && journal::writer_pid(&self.journal).is_some()
     }
 
-    async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, CallError> {
+    async fn send_once(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, DaemonClientError> {
         use std::io::ErrorKind::{ConnectionRefused, InvalidInput, NotFound, PermissionDenied};
-        let failed = |error: &dyn std::error::Error| self.failed(error.to_string());
-        let asks = method == Method::GET;
+        let to_error = |error: &dyn std::error::Error| self.request_failed(error.to_string());
+        let is_get = method == Method::GET;
         let stream = UnixStream::connect(&self.socket).await.map_err(|error| match error.kind() {
             // `InvalidInput`: the path is too long for a socket, so no daemon can listen there.
-            NotFound | ConnectionRefused | InvalidInput => CallError::Absent(self.socket.clone()),
-            PermissionDenied => CallError::Denied(self.socket.clone()),
-            _ => failed(&error),
+            NotFound | ConnectionRefused | InvalidInput => DaemonClientError::NotListening(self.socket.clone()),
+            PermissionDenied => DaemonClientError::PermissionDenied(self.socket.clone()),
+            _ => to_error(&error),
         })?;
-        let by = stream.peer_cred().map_err(|error| failed(&error))?.uid();
-        if !believed(by, own_id(), &self.journal) {
-            return Err(CallError::Stranger { socket: self.socket.clone(), by: user::user_at_host(by) });
+        let peer_uid = stream.peer_cred().map_err(|error| to_error(&error))?.uid();
+        if !is_trusted_peer(peer_uid, current_uid(), &self.journal) {
+            return Err(DaemonClientError::UntrustedPeer {
+                socket: self.socket.clone(),
+                user: user::user_at_host(peer_uid),
+            });
         }
         let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| to_error(&error))?;
         tokio::spawn(connection);
         let request = Request::builder()
             .method(method)
             .uri(format!("{API_PATH_PREFIX}{path}"))
             .header(hyper::header::HOST, "defib")
             .body(Full::new(body))
-            .map_err(|error| failed(&error))?;
-        let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
-        let missing = asks && response.status() == StatusCode::NOT_FOUND;
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        let body = body.map(http_body_util::Collected::to_bytes).map_err(|error| self.failed(error.to_string()))?;
-        if !missing {
+            .map_err(|error| to_error(&error))?;
+        let response = sender.send_request(request).await.map_err(|error| to_error(&error))?;
+        let not_found = is_get && response.status() == StatusCode::NOT_FOUND;
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
+        let body =
+            body.map(http_body_util::Collected::to_bytes).map_err(|error| self.request_failed(error.to_string()))?;
+        if !not_found {
             return Ok(body);
         }
-        let answer: CommandResponse = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
-        Err(CallError::Refused(answer.text))
+        let answer: CommandResponse = serde_json::from_slice(&body).map_err(|error| to_error(&error))?;
+        Err(DaemonClientError::Refused(answer.text))
     }
 
-    fn failed(&self, why: String) -> CallError {
-        CallError::Failed { socket: self.socket.clone(), why }
+    fn request_failed(&self, reason: String) -> DaemonClientError {
+        DaemonClientError::Failed { socket: self.socket.clone(), reason }
     }
 }
 
-/// Prints once that the daemon has not answered yet.
-async fn told_while_waiting<T>(answer: impl Future<Output = T>) -> T {
-    let mut answer = std::pin::pin!(answer);
-    if let Ok(answered) = tokio::time::timeout(PATIENCE, answer.as_mut()).await {
-        return answered;
+/// Awaits the response, and prints one notice if it is slow.
+async fn with_slow_notice<T>(response: impl Future<Output = T>) -> T {
+    let mut response = std::pin::pin!(response);
+    if let Ok(result) = tokio::time::timeout(SLOW_NOTICE_DELAY, response.as_mut()).await {
+        return result;
     }
-    let more = ANSWER_WITHIN.saturating_sub(PATIENCE).as_secs();
-    error_line(&format!("defib: the daemon has not answered yet; waiting up to {more} s more"));
-    answer.await
+    let remaining_secs = RESPONSE_TIMEOUT.saturating_sub(SLOW_NOTICE_DELAY).as_secs();
+    print_error(&format!("defib: the daemon has not answered yet; waiting up to {remaining_secs} s more"));
+    response.await
 }
 
-/// Whether the answers of this user count: root, our own user, or the owner of the journal's folder. If everybody may
-/// create folders next to it, its owner proves nothing.
-fn believed(by: u32, own: Option<u32>, journal: &Path) -> bool {
-    let folder = std::path::absolute(journal).and_then(std::fs::canonicalize);
-    let above = folder.as_deref().ok().and_then(Path::parent).map(std::fs::metadata);
-    let open_to_all = above.is_none_or(|above| above.is_ok_and(|above| above.mode() & 0o002 != 0));
-    let owner = folder.and_then(std::fs::metadata).map(|folder| folder.uid());
-    by == 0 || own == Some(by) || !open_to_all && owner.is_ok_and(|owner| owner == by)
+/// Returns whether the peer is root, the current user or the owner of the journal directory. The owner is not trusted
+/// if the parent directory is world-writable.
+fn is_trusted_peer(peer_uid: u32, current_uid: Option<u32>, journal: &Path) -> bool {
+    let dir = std::path::absolute(journal).and_then(std::fs::canonicalize);
+    let parent = dir.as_deref().ok().and_then(Path::parent).map(std::fs::metadata);
+    let world_writable = parent.is_none_or(|parent| parent.is_ok_and(|parent| parent.mode() & 0o002 != 0));
+    let owner = dir.and_then(std::fs::metadata).map(|dir| dir.uid());
+    peer_uid == 0 || current_uid == Some(peer_uid) || !world_writable && owner.is_ok_and(|owner| owner == peer_uid)
 }
 
-/// The user id of this process.
-fn own_id() -> Option<u32> {
-    std::fs::metadata("/proc/self").ok().map(|own| own.uid())
+fn current_uid() -> Option<u32> {
+    std::fs::metadata("/proc/self").ok().map(|metadata| metadata.uid())
 }
 
-/// The clusters of the configuration that the answering process does not watch, a line for each.
-pub(super) fn unwatched<'a>(config: &Config, watched: impl Iterator<Item = &'a str> + Clone) -> Vec<String> {
+/// Returns one line for each configured cluster that the daemon does not watch.
+pub(super) fn unwatched_cluster_lines<'a>(
+    config: &Config,
+    watched: impl Iterator<Item = &'a str> + Clone,
+) -> Vec<String> {
     let names = config.clusters.iter().map(|cluster| cluster.name.as_str());
-    let missing = names.filter(|name| !watched.clone().any(|one| one == *name));
+    let missing = names.filter(|name| !watched.clone().any(|watched_name| watched_name == *name));
     missing
         .map(|name| format!("? {name}: the process that answers does not watch it: {CONFIG_MISMATCH_HINT}"))
         .collect()
 }
 
-/// Reports why a command did not reach the daemon that it needs.
-pub(super) fn unreached(error: &CallError, config: &Config) -> Exit {
+/// Prints why the daemon could not be reached, and returns the exit code.
+pub(super) fn report_unreachable(error: &DaemonClientError, config: &Config) -> CliExit {
     match (error, journal::writer_pid(&config.journal_dir)) {
-        (CallError::Absent(_), Some(pid)) => held(config, pid),
-        (CallError::Absent(_), None) if listens(config) => {
-            error_line(&format!("defib: {}", without_journal(config)));
-            Exit::CannotTell
+        (DaemonClientError::NotListening(_), Some(pid)) => report_locked_journal(config, pid),
+        (DaemonClientError::NotListening(_), None) if is_port_in_use(config) => {
+            print_error(&format!("defib: {}", no_journal_message(config)));
+            CliExit::Unknown
         }
-        (CallError::Absent(socket), None) => {
-            error_line(&format!("defib: no daemon runs: nobody listens on {}; start it: defib run", socket.display()));
-            Exit::CannotTell
+        (DaemonClientError::NotListening(socket), None) => {
+            print_error(&format!("defib: no daemon runs: nobody listens on {}; start it: defib run", socket.display()));
+            CliExit::Unknown
         }
         (error, _) => {
-            error_line(&format!("defib: {error}"));
-            Exit::CannotTell
+            print_error(&format!("defib: {error}"));
+            CliExit::Unknown
         }
     }
 }
 
-/// Whether anything accepts connections at the daemon's own address, which is on the loopback.
-pub(super) fn listens(config: &Config) -> bool {
-    std::net::TcpStream::connect_timeout(&config.listen, LISTENS_EVERY).is_ok()
+/// Returns whether any process accepts connections on the daemon's loopback listen address.
+pub(super) fn is_port_in_use(config: &Config) -> bool {
+    std::net::TcpStream::connect_timeout(&config.listen, CONNECT_INTERVAL).is_ok()
 }
 
-/// No process has locked the journal, but one [`listens`].
-pub(super) fn without_journal(config: &Config) -> String {
+/// Returns the message for an unlocked journal while some process listens on the daemon's address.
+pub(super) fn no_journal_message(config: &Config) -> String {
     let (journal, listen) = (config.journal_dir.display(), config.listen);
     format!(
         "no daemon runs with the journal {journal}, but a program listens on {listen}. A defib that cannot use its \
@@ -248,14 +258,14 @@ pub(super) fn without_journal(config: &Config) -> String {
     )
 }
 
-/// A process has locked the journal and does not listen.
-fn held(config: &Config, pid: u32) -> Exit {
+/// Reports a process that holds the journal lock but does not listen.
+fn report_locked_journal(config: &Config, pid: u32) -> CliExit {
     let journal = config.journal_dir.display();
-    error_line(&format!(
+    print_error(&format!(
         "defib: process {pid} holds {journal} and does not answer; nothing was done. It may still be reading a long journal, \
          or have no socket: its log tells. Look at it before you end it"
     ));
-    Exit::Held
+    CliExit::Blocked
 }
 
 #[cfg(test)]
@@ -268,21 +278,21 @@ mod tests {
     use defib_engine::time::UnixMs;
 
     #[tokio::test]
-    async fn whoever_holds_the_journal_is_given_time_to_listen() {
-        let folder = tempfile::tempdir().unwrap();
-        let caller = Caller::new(folder.path());
-        let absent = caller.get::<u32>("status").await;
-        assert!(matches!(absent, Err(CallError::Absent(_))), "{absent:?}");
+    async fn retries_while_journal_is_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let client = DaemonClient::new(dir.path());
+        let absent = client.get::<u32>("status").await;
+        assert!(matches!(absent, Err(DaemonClientError::NotListening(_))), "{absent:?}");
 
-        let _held = Journal::open_simulated(folder.path(), UnixMs(0)).unwrap();
-        let listens = async {
-            let listener = UnixListener::bind(api::socket_path(folder.path())).unwrap();
+        let _lock = Journal::open_simulated(dir.path(), UnixMs(0)).unwrap();
+        let server = async {
+            let listener = UnixListener::bind(api::socket_path(dir.path())).unwrap();
             let (mut stream, _) = listener.accept().await.unwrap();
             assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n7").await.unwrap();
         };
         // The order matters: the first attempt must find no listener.
-        let (answer, ()) = tokio::join!(biased; caller.get::<u32>("status"), listens);
+        let (answer, ()) = tokio::join!(biased; client.get::<u32>("status"), server);
         assert_eq!(answer.unwrap(), 7);
     }
 }

@@ -1,4 +1,4 @@
-//! `defib check`: one look, without the daemon. One look cannot show since when or how often something is wrong.
+//! `defib check`: probes once, without the daemon. One pass cannot show how long or how often something has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -18,25 +18,27 @@ use defib_engine::time::HumanDuration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::call::Caller;
-use super::credentials::rights;
-use super::{Exit, Output, again, error_line, is_model, known, out_json, real, runtime, show, status};
+use super::call::DaemonClient;
+use super::credentials::privileges;
+use super::{
+    CliExit, OutputFormat, build_runtime, is_rehearsal, print_error, print_json, print_styled, reject_rehearsal,
+    require_cluster, self_invocation, status,
+};
 use crate::api::{self, CheckReport, ClusterStateJson, HealthLevel, WatchedCluster};
 use crate::awake_time;
 use crate::clients::FleetClients;
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
-use crate::driver::{Driver, Ports};
+use crate::driver::{EngineDriver, EnginePorts};
 use crate::observe::ClusterObserver;
 use crate::report::status_screen;
 
-/// The timeout for the daemon's answer.
-const DAEMON_WITHIN: Duration = Duration::from_secs(2);
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `--wait` waits by default: longer than a kubelet's longest back-off and a reboot together.
-const WAITS: Duration = Duration::from_secs(600);
-/// The shortest and the longest pause between two looks of `--wait`. In between it is a quarter of the time waited.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(15));
+const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Minimum and maximum interval between passes of `--wait`. Within this range it is a quarter of the elapsed time.
+const WAIT_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(15));
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -45,232 +47,257 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(3), Duration::from_sec
     defib check --cluster prod --output json | jq '.[0].root'\n\n\
     Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict. \
     With --wait: 0 as soon as it is so, else the code of the last look")]
-pub(super) struct Typed {
+pub(super) struct CheckArgs {
     /// Only this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
     /// End with 5 also where a cluster is at risk
     #[arg(long)]
     strict: bool,
     /// Look again, every 3 to 15 seconds, until every cluster is in this state
     #[arg(long, value_name = "STATE", value_enum)]
-    wait: Option<Wanted>,
+    wait: Option<WaitCondition>,
     /// How long --wait goes on, such as 90s or 1h (default: 10m)
-    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = super::duration)]
+    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = super::parse_duration)]
     timeout: Option<Duration>,
 }
 
 /// What `--wait` waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Wanted {
+enum WaitCondition {
     /// Every node does its part. With --strict, no risk is open either
     Healthy,
     /// People can use the cluster, even if it is degraded
     Usable,
 }
 
-impl Typed {
-    pub(super) fn of(cluster: Option<String>, output: Output, strict: bool) -> Typed {
-        Typed { cluster, output, strict, wait: None, timeout: None }
+impl CheckArgs {
+    pub(super) fn new(cluster: Option<String>, output: OutputFormat, strict: bool) -> CheckArgs {
+        CheckArgs { cluster, output, strict, wait: None, timeout: None }
     }
 
     /// The exit code for one cluster.
-    fn exit(&self, report: &CheckReport) -> Exit {
+    fn exit_code(&self, report: &CheckReport) -> CliExit {
         match report.state.headline.state {
-            HealthLevel::Risk | HealthLevel::Degraded if self.wait == Some(Wanted::Usable) => Exit::Well,
-            level => Exit::at(level, self.strict),
+            HealthLevel::Risk | HealthLevel::Degraded if self.wait == Some(WaitCondition::Usable) => CliExit::Success,
+            level => CliExit::from_level(level, self.strict),
         }
     }
 }
 
-pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) -> Exit {
-    let watched = crate::journal::writer_pid(&config.journal_dir).is_some();
-    // The steps in a rehearsal name this command, too.
-    if watched && typed.output == Output::Text && typed.wait.is_none() && is_model(&config) {
-        error_line("defib: a model has no addresses to look at, so this is what `defib status` shows");
-        return status::main(&status::Typed::default(), &config);
+pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    let daemon_running = crate::journal::writer_pid(&config.journal_dir).is_some();
+    // The suggested next steps in a rehearsal also name this command.
+    if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && is_rehearsal(&config) {
+        print_error("defib: a model has no addresses to look at, so this is what `defib status` shows");
+        return status::main(&status::StatusArgs::default(), &config);
     }
-    if let Err(exit) = real(&config) {
+    if let Err(exit) = reject_rehearsal(&config) {
         return exit;
     }
-    let beside = match only(typed.cluster.as_deref(), &mut config) {
-        Ok(beside) => beside,
+    let multi_cluster = match select_cluster(args.cluster.as_deref(), &mut config) {
+        Ok(multi_cluster) => multi_cluster,
         Err(exit) => return exit,
     };
-    let runtime = match runtime() {
+    let runtime = match build_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    if !watched {
-        taken(&config).for_each(|text| error_line(&format!("defib: {text}")));
+    if !daemon_running {
+        bind_warnings(&config).for_each(|text| print_error(&format!("defib: {text}")));
     }
-    let reports = runtime.block_on(wait(typed, &config, beside, playbooks));
-    let worst = reports.iter().map(|report| typed.exit(report)).max().unwrap_or(Exit::Well);
-    if typed.output == Output::Json {
-        return worst.max(out_json(&reports));
+    let reports = runtime.block_on(check_until_condition(args, &config, multi_cluster, playbooks));
+    let worst = reports.iter().map(|report| args.exit_code(report)).max().unwrap_or(CliExit::Success);
+    if args.output == OutputFormat::Json {
+        return worst.max(print_json(&reports));
     }
-    let defib = again(&config);
-    for (number, report) in reports.iter().enumerate() {
-        (number > 0).then(|| show(""));
-        status_screen::render_check(report, &defib, watched).iter().for_each(|line| show(line));
+    let command_prefix = self_invocation(&config);
+    for (index, report) in reports.iter().enumerate() {
+        (index > 0).then(|| print_styled(""));
+        status_screen::render_check(report, &command_prefix, daemon_running).iter().for_each(|line| print_styled(line));
     }
     worst
 }
 
-/// Looks until the clusters are as `--wait` says, or its time is over. Returns the last look.
-async fn wait(typed: &Typed, config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<CheckReport> {
-    let (mut looker, began) = (Looker::new(config, beside, playbooks), Instant::now());
-    let (limit, mut told) = (typed.timeout.unwrap_or(WAITS), None);
+/// Probes until the `--wait` condition holds or the timeout expires. Returns the last reports.
+async fn check_until_condition(
+    args: &CheckArgs,
+    config: &Config,
+    multi_cluster: bool,
+    playbooks: Vec<Playbook>,
+) -> Vec<CheckReport> {
+    let (mut checker, started) = (ClusterChecker::new(config, multi_cluster, playbooks), Instant::now());
+    let (limit, mut last_printed) = (args.timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT), None);
     loop {
-        let reports = looker.look().await;
-        let worst = reports.iter().filter(|one| typed.exit(one) != Exit::Well).max_by_key(|one| typed.exit(one));
+        let reports = checker.check_once().await;
+        let worst = reports
+            .iter()
+            .filter(|report| args.exit_code(report) != CliExit::Success)
+            .max_by_key(|report| args.exit_code(report));
         let Some(ClusterStateJson { cluster, headline, root, .. }) =
-            worst.filter(|_| typed.wait.is_some()).map(|one| &one.state)
+            worst.filter(|_| args.wait.is_some()).map(|report| &report.state)
         else {
             return reports;
         };
-        let left = limit.saturating_sub(began.elapsed());
-        if left.is_zero() {
-            error_line(&format!("defib: timeout: {cluster} is still not as you asked after {}", HumanDuration(limit)));
+        let remaining = limit.saturating_sub(started.elapsed());
+        if remaining.is_zero() {
+            print_error(&format!("defib: timeout: {cluster} is still not as you asked after {}", HumanDuration(limit)));
             return reports;
         }
-        let now = Some((cluster.clone(), headline.state, root.clone()));
-        if now != told {
-            let (left, state) = (HumanDuration(Duration::from_secs(left.as_secs() + 1)), headline.state.title());
-            error_line(&format!("defib: waiting up to {left}. {cluster}: {state}: {}", headline.sentence));
+        let current = Some((cluster.clone(), headline.state, root.clone()));
+        if current != last_printed {
+            let (remaining, state) =
+                (HumanDuration(Duration::from_secs(remaining.as_secs() + 1)), headline.state.title());
+            print_error(&format!("defib: waiting up to {remaining}. {cluster}: {state}: {}", headline.sentence));
         }
-        told = now;
-        sleep((began.elapsed() / 4).clamp(PAUSES.0, PAUSES.1).min(left)).await;
+        last_printed = current;
+        sleep((started.elapsed() / 4).clamp(WAIT_INTERVAL_RANGE.0, WAIT_INTERVAL_RANGE.1).min(remaining)).await;
     }
 }
 
-/// By cluster, the safety nets that the daemon reports as broken: only the daemon has them. A look does not need the
-/// daemon, and waits for it only briefly.
-async fn broken(config: &Config) -> BTreeMap<ClusterId, String> {
+/// Returns the broken safety nets per cluster, which only the daemon knows. The daemon is optional here, so the timeout
+/// is short.
+async fn fetch_broken_safety_nets(config: &Config) -> BTreeMap<ClusterId, String> {
     if crate::journal::writer_pid(&config.journal_dir).is_none() {
         return BTreeMap::new();
     }
-    let answer = timeout(DAEMON_WITHIN, Caller::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
-    let broken = |state: ClusterStateJson| {
-        let finding = state.findings.into_iter().find(|one| one.key.finding == diagnosis::SAFETY_NET_BROKEN)?;
+    let answer =
+        timeout(DAEMON_TIMEOUT, DaemonClient::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
+    let broken_net = |state: ClusterStateJson| {
+        let finding = state.findings.into_iter().find(|finding| finding.key.finding == diagnosis::SAFETY_NET_BROKEN)?;
         Some((state.cluster, finding.text))
     };
-    answer.ok().and_then(Result::ok).unwrap_or_default().into_iter().filter_map(broken).collect()
+    answer.ok().and_then(Result::ok).unwrap_or_default().into_iter().filter_map(broken_net).collect()
 }
 
-/// The addresses on which a daemon could not listen. Only for a time when none runs: a daemon has them itself.
-fn taken(config: &Config) -> impl Iterator<Item = String> {
-    let lifelines = config
+/// Returns a warning for each address that the daemon could not bind. Call only when no daemon is running.
+fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
+    let fallbacks = config
         .clusters
         .iter()
-        .filter_map(|one| Some((format!("lifeline of {}", one.name), one.api_fallback.as_ref()?.listen?)));
+        .filter_map(|cluster| Some((format!("lifeline of {}", cluster.name), cluster.api_fallback.as_ref()?.listen?)));
     let metrics = config.metrics_listen.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
-    lifelines.chain(metrics).filter_map(|(whose, address)| {
+    fallbacks.chain(metrics).filter_map(|(label, address)| {
         // The daemon may be another user, with other rights.
         let error =
             std::net::TcpListener::bind(address).err().filter(|error| error.kind() != ErrorKind::PermissionDenied)?;
-        Some(format!("warning: {whose}: defib could not listen on {address}: {error}"))
+        Some(format!("warning: {label}: defib could not listen on {address}: {error}"))
     })
 }
 
 /// Keeps only the named cluster, if one is named. Returns whether the file has several clusters.
-pub(super) fn only(named: Option<&str>, config: &mut Config) -> Result<bool, Exit> {
-    let beside = config.clusters.len() > 1;
-    if let Some(name) = named {
-        known(name, config)?;
+pub(super) fn select_cluster(name: Option<&str>, config: &mut Config) -> Result<bool, CliExit> {
+    let multi_cluster = config.clusters.len() > 1;
+    if let Some(name) = name {
+        require_cluster(name, config)?;
         config.clusters.retain(|cluster| cluster.name == *name);
     }
-    Ok(beside)
+    Ok(multi_cluster)
 }
 
-/// The greatest number of probes at the same time. With more, they would delay each other.
-const AT_ONCE: usize = 256;
+/// Limits concurrency, so that probes do not delay each other.
+const MAX_CONCURRENT_PROBES: usize = 256;
 
-/// Sends every probe once, up to [`AT_ONCE`] at a time, and judges the answers. `beside`: there are several clusters.
-pub(super) async fn look(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<CheckReport> {
-    Looker::new(config, beside, playbooks).look().await
+/// Runs every probe once, up to [`MAX_CONCURRENT_PROBES`] at a time, and diagnoses the results.
+pub(super) async fn check_once(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> Vec<CheckReport> {
+    ClusterChecker::new(config, multi_cluster, playbooks).check_once().await
 }
 
-/// What stays from one look to the next. The clients keep their connections, and know which calls still hang on a
-/// machine, so that none is made beside them.
-struct Looker<'a> {
+/// State reused across passes. The clients keep their connections and track calls that still hang on a machine, so that
+/// those calls are not duplicated.
+struct ClusterChecker<'a> {
     config: &'a Config,
-    beside: bool,
+    multi_cluster: bool,
     clock: Clock,
     settings: FleetSettings,
     clients: Arc<FleetClients>,
     observer: Arc<ClusterObserver>,
-    /// Warnings are printed at the first look only.
+    /// Warnings are printed on the first pass only.
     warned: bool,
-    _pulse: JoinSet<std::convert::Infallible>,
+    _heartbeat: JoinSet<std::convert::Infallible>,
 }
 
-impl Looker<'_> {
-    fn new(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Looker<'_> {
+impl ClusterChecker<'_> {
+    fn new(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
         let clock = Clock::start();
-        let settings = FleetSettings { one_shot: true, ..compose::settings(config, playbooks) };
+        let settings = FleetSettings { one_shot: true, ..compose::engine_settings(config, playbooks) };
         let clients = Arc::new(FleetClients::new(&config.clusters));
         let observer = Arc::new(ClusterObserver::with_clients(Arc::clone(&clients), &config.network_checks, clock));
-        let mut pulse = JoinSet::new();
-        pulse.spawn(awake_time::run_heartbeat());
-        Looker { config, beside, clock, settings, clients, observer, warned: false, _pulse: pulse }
+        let mut heartbeat = JoinSet::new();
+        heartbeat.spawn(awake_time::run_heartbeat());
+        ClusterChecker {
+            config,
+            multi_cluster,
+            clock,
+            settings,
+            clients,
+            observer,
+            warned: false,
+            _heartbeat: heartbeat,
+        }
     }
 
-    async fn look(&mut self) -> Vec<CheckReport> {
-        let warns = !std::mem::replace(&mut self.warned, true);
-        let Looker { config, beside, clock, settings, clients, observer, .. } = &*self;
-        let (mut probes, mut seen) = (JoinSet::new(), Vec::<Observation>::new());
+    async fn check_once(&mut self) -> Vec<CheckReport> {
+        let first_pass = !std::mem::replace(&mut self.warned, true);
+        let ClusterChecker { config, multi_cluster, clock, settings, clients, observer, .. } = &*self;
+        let (mut probes, mut observations) = (JoinSet::new(), Vec::<Observation>::new());
         for (target, _, kind) in observer.probe_requests() {
-            if probes.len() == AT_ONCE {
-                seen.extend(probes.join_next().await.and_then(Result::ok));
+            if probes.len() == MAX_CONCURRENT_PROBES {
+                observations.extend(probes.join_next().await.and_then(Result::ok));
             }
             let observer = Arc::clone(observer);
             probes.spawn(async move { observer.probe(&target, kind).await });
         }
-        let (answers, mut broken) = tokio::join!(probes.join_all(), broken(config));
-        seen.extend(answers);
-        // A full screen leaves the risks out.
-        let nets = BTreeSet::from_iter(broken.values().filter(|_| warns));
-        nets.iter().for_each(|text| error_line(&format!("defib: warning: {text}")));
-        for one in &mut seen {
-            if let (ProbeTarget::Local(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(nets))) =
-                (&one.target, &mut one.outcome)
+        let (remaining, mut broken_nets) = tokio::join!(probes.join_all(), fetch_broken_safety_nets(config));
+        observations.extend(remaining);
+        // The report omits risks when the screen is full, so print these separately.
+        let warnings = BTreeSet::from_iter(broken_nets.values().filter(|_| first_pass));
+        warnings.iter().for_each(|text| print_error(&format!("defib: warning: {text}")));
+        for observation in &mut observations {
+            if let (ProbeTarget::Local(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(safety_nets))) =
+                (&observation.target, &mut observation.outcome)
             {
-                nets.problems.extend(broken.remove(cluster));
+                safety_nets.problems.extend(broken_nets.remove(cluster));
             }
         }
-        seen.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
-        if warns {
-            rights::lacking(clients, &seen).await.iter().for_each(|text| error_line(&format!("defib: {text}")));
+        observations.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
+        if first_pass {
+            privileges::missing_privileges(clients, &observations)
+                .await
+                .iter()
+                .for_each(|text| print_error(&format!("defib: {text}")));
         }
 
-        let named = crate::daemon::as_the_daemon_sees(config, &seen);
-        let mut driver = Driver::new(settings, &SavedState::default(), clock.now(), Watching);
+        let resolved = crate::daemon::map_host_names(config, &observations);
+        let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopPorts);
         let now = clock.now();
-        driver.turn(named.into_iter().map(EngineEvent::Observed), now);
-        let report = |cluster: &crate::config::ClusterConfig| {
-            let mine: Vec<_> =
-                seen.iter().filter(|one| one.target.cluster().is_none_or(|id| *id == cluster.name)).collect();
+        driver.run_turn(resolved.into_iter().map(EngineEvent::Observed), now);
+        let build_report = |cluster: &crate::config::ClusterConfig| {
+            let cluster_observations: Vec<_> = observations
+                .iter()
+                .filter(|observation| observation.target.cluster().is_none_or(|id| *id == cluster.name))
+                .collect();
             let status = driver.status(&cluster.name)?;
             let missing = api::missing_credentials(|needs| cluster.satisfies(needs));
-            let armed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
-            let watched = WatchedCluster { allowed_playbooks: armed, ..compose::watched(cluster, *beside) };
-            Some(api::build_check_report(watched.text_context(config.mode), status, &mine, missing))
+            let allowed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
+            let watched =
+                WatchedCluster { allowed_playbooks: allowed, ..compose::cluster_info(cluster, *multi_cluster) };
+            Some(api::build_check_report(watched.text_context(config.mode), status, &cluster_observations, missing))
         };
-        config.clusters.iter().filter_map(report).collect()
+        config.clusters.iter().filter_map(build_report).collect()
     }
 }
 
-/// Ports for a single look: there is no journal, and nothing is ever started.
-struct Watching;
+/// No-op ports for a single pass: there is no journal, and no action is started.
+struct NoopPorts;
 
-impl Ports for Watching {
-    fn write(&mut self, _: JournalBatch) {}
-    fn ask(&mut self, _: ProbeTarget, _: ProbeKind) {}
-    fn start(&mut self, _: StepPermit) {}
+impl EnginePorts for NoopPorts {
+    fn write_batch(&mut self, _: JournalBatch) {}
+    fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
+    fn start_step(&mut self, _: StepPermit) {}
     fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
-    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
+    fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 }

@@ -4,8 +4,10 @@
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use super::call::{Caller, unreached};
-use super::{Exit, Output, complain, error_line, known, out, out_json, runtime};
+use super::call::{DaemonClient, report_unreachable};
+use super::{
+    CliExit, OutputFormat, build_runtime, print_error, print_error_chain, print_json, print_line, require_cluster,
+};
 use crate::api::{API_VERSION, CommandOutcome, CommandRequest, CommandResponse, SIMULATION_NOTICE};
 use crate::clock::Clock;
 use crate::config::Config;
@@ -18,19 +20,19 @@ use crate::user;
     defib pause --reason 'debugging etcd' --for 30m --cluster prod\n\n\
     Without the program: `echo 'host maintenance' > JOURNAL/pause` holds until the file is gone.\n\
     Exit codes: 0 in force, 2 misuse, 3 refused, 4 no daemon answers in time")]
-pub(super) struct Pause {
+pub(super) struct PauseArgs {
     /// Why; shown wherever the pause is shown
-    #[arg(long, value_name = "TEXT", value_parser = words)]
+    #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     reason: String,
     /// For how long, such as 30m or 2h; 7 days at most
-    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = super::duration)]
+    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = super::parse_duration)]
     for_: Duration,
     /// Only this cluster; all where none is named
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -39,13 +41,13 @@ pub(super) struct Pause {
     defib resume --cluster prod\n\n\
     A pause by file ends when the file is removed. Exit codes: 0 no pause by command is in force, 2 misuse,\n\
     3 refused, 4 no daemon answers in time")]
-pub(super) struct Resume {
+pub(super) struct ResumeArgs {
     /// Only this cluster; all where none is named
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -55,10 +57,10 @@ pub(super) struct Resume {
     `defib config check` looks at the file without loading it.\n\
     Exit codes: 0 loaded or nothing has changed, 2 something is wrong with the file, 3 refused for another reason,\n\
     4 no daemon answers in time")]
-pub(super) struct Reload {
+pub(super) struct ReloadArgs {
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -66,7 +68,7 @@ pub(super) struct Reload {
     defib ack --playbook restart-kubelet --node cp2\n  \
     defib ack --journal            go on without what a lost journal remembered; needs no daemon\n\n\
     Exit codes: 0 done or nothing to acknowledge, 2 misuse, 3 refused, 4 no daemon answers in time")]
-pub(super) struct Ack {
+pub(super) struct AckArgs {
     /// The playbook after which defib stopped; `explain` shows the whole command
     #[arg(long, value_name = "NAME", required_unless_present = "journal")]
     playbook: Option<String>,
@@ -81,7 +83,7 @@ pub(super) struct Ack {
     cluster: Option<String>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -91,10 +93,10 @@ pub(super) struct Ack {
     The link works once, within five minutes. The browser that opens it may pause, resume and recover as you,\n\
     for twelve hours or until the daemon ends. Without the link the dashboard only shows.\n\n\
     Exit codes: 0 printed, 3 no dashboard is served, 4 no daemon answers in time")]
-pub(super) struct Dashboard {
+pub(super) struct DashboardArgs {
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -103,7 +105,7 @@ pub(super) struct Dashboard {
     defib approve R-3\n\n\
     An approval counts for this run only. defib checks every guard and limit again before it acts.\n\
     Exit codes: 0 the run has begun, 2 misuse, 3 blocked, or no longer proposed, 4 no daemon answers in time")]
-pub(super) struct Approve {
+pub(super) struct ApproveArgs {
     /// The run that is proposed, such as R-3
     #[arg(value_name = "RUN")]
     run: String,
@@ -112,51 +114,50 @@ pub(super) struct Approve {
     cluster: Option<String>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// A reason must not be empty.
-fn words(text: &str) -> Result<String, String> {
+fn parse_reason(text: &str) -> Result<String, String> {
     let text = text.trim();
     if text.is_empty() { Err("write a reason".to_owned()) } else { Ok(text.to_owned()) }
 }
 
-pub(super) fn pause(typed: Pause, config: &Config) -> Exit {
-    let for_ms = u64::try_from(typed.for_.as_millis()).unwrap_or(u64::MAX);
-    let asked = CommandRequest {
-        cluster: typed.cluster,
-        reason: Some(typed.reason),
+pub(super) fn pause(args: PauseArgs, config: &Config) -> CliExit {
+    let for_ms = u64::try_from(args.for_.as_millis()).unwrap_or(u64::MAX);
+    let request = CommandRequest {
+        cluster: args.cluster,
+        reason: Some(args.reason),
         for_ms: Some(for_ms),
         ..CommandRequest::default()
     };
-    tell("pause", &asked, typed.output, config)
+    send_command("pause", &request, args.output, config)
 }
 
-pub(super) fn dashboard(typed: &Dashboard, config: &Config) -> Exit {
-    tell("dashboard", &CommandRequest::default(), typed.output, config)
+pub(super) fn dashboard(args: &DashboardArgs, config: &Config) -> CliExit {
+    send_command("dashboard", &CommandRequest::default(), args.output, config)
 }
 
-pub(super) fn reload(typed: &Reload, config: &Config) -> Exit {
-    tell("reload", &CommandRequest::default(), typed.output, config)
+pub(super) fn reload(args: &ReloadArgs, config: &Config) -> CliExit {
+    send_command("reload", &CommandRequest::default(), args.output, config)
 }
 
-pub(super) fn resume(typed: Resume, config: &Config) -> Exit {
-    tell("resume", &CommandRequest { cluster: typed.cluster, ..CommandRequest::default() }, typed.output, config)
+pub(super) fn resume(args: ResumeArgs, config: &Config) -> CliExit {
+    send_command("resume", &CommandRequest { cluster: args.cluster, ..CommandRequest::default() }, args.output, config)
 }
 
-pub(super) fn ack(typed: Ack, config: &Config) -> Exit {
-    let Ack { playbook, node, journal, cluster, output } = typed;
+pub(super) fn ack(args: AckArgs, config: &Config) -> CliExit {
+    let AckArgs { playbook, node, journal, cluster, output } = args;
     if journal {
         return ack_journal(output, config);
     }
-    tell("ack", &CommandRequest { cluster, playbook, node, ..CommandRequest::default() }, output, config)
+    send_command("ack", &CommandRequest { cluster, playbook, node, ..CommandRequest::default() }, output, config)
 }
 
-/// This runs here and not in a daemon, because a daemon cannot use a journal that was lost. A running daemon notices
-/// the acknowledgement by itself.
-fn ack_journal(output: Output, config: &Config) -> Exit {
-    let said = |answer: CommandOutcome, text: String| {
-        show(
+/// Runs locally, because a daemon cannot use a lost journal. A running daemon detects the acknowledgement itself.
+fn ack_journal(output: OutputFormat, config: &Config) -> CliExit {
+    let respond = |answer: CommandOutcome, text: String| {
+        print_answer(
             &CommandResponse {
                 version: API_VERSION,
                 simulated: false,
@@ -168,59 +169,60 @@ fn ack_journal(output: Output, config: &Config) -> Exit {
             output,
         )
     };
-    let by = std::fs::metadata("/proc/self").map_or_else(|_| "unknown".to_owned(), |own| user::user_at_host(own.uid()));
-    match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &by) {
+    let user_name = std::fs::metadata("/proc/self")
+        .map_or_else(|_| "unknown".to_owned(), |metadata| user::user_at_host(metadata.uid()));
+    match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &user_name) {
         Ok(Some(loss)) => {
             let next = "a daemon that runs takes it up within some seconds";
-            said(CommandOutcome::Done, format!("acknowledged: the journal {loss}; {next}"))
+            respond(CommandOutcome::Done, format!("acknowledged: the journal {loss}; {next}"))
         }
-        Ok(None) => said(CommandOutcome::NothingToDo, "the journal has lost nothing".to_owned()),
+        Ok(None) => respond(CommandOutcome::NothingToDo, "the journal has lost nothing".to_owned()),
         // The process that has locked the journal found nothing missing.
         Err(error @ JournalError::Locked { .. }) => {
-            said(CommandOutcome::NothingToDo, format!("nothing to acknowledge: {error}"))
+            respond(CommandOutcome::NothingToDo, format!("nothing to acknowledge: {error}"))
         }
         Err(error) => {
-            complain(&error);
-            Exit::Misuse
+            print_error_chain(&error);
+            CliExit::UsageError
         }
     }
 }
 
-pub(super) fn approve(typed: Approve, config: &Config) -> Exit {
-    let Approve { run, cluster, output } = typed;
-    tell("approve", &CommandRequest { cluster, run: Some(run), ..CommandRequest::default() }, output, config)
+pub(super) fn approve(args: ApproveArgs, config: &Config) -> CliExit {
+    let ApproveArgs { run, cluster, output } = args;
+    send_command("approve", &CommandRequest { cluster, run: Some(run), ..CommandRequest::default() }, output, config)
 }
 
-fn tell(name: &str, asked: &CommandRequest, output: Output, config: &Config) -> Exit {
-    if let Some(Err(exit)) = asked.cluster.as_deref().map(|cluster| known(cluster, config)) {
+fn send_command(name: &str, request: &CommandRequest, output: OutputFormat, config: &Config) -> CliExit {
+    if let Some(Err(exit)) = request.cluster.as_deref().map(|cluster| require_cluster(cluster, config)) {
         return exit;
     }
-    let runtime = match runtime() {
+    let runtime = match build_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    match runtime.block_on(Caller::new(&config.journal_dir).command(name, asked)) {
-        Ok(answer) => show(&answer, output),
-        Err(error) => unreached(&error, config),
+    match runtime.block_on(DaemonClient::new(&config.journal_dir).send_command(name, request)) {
+        Ok(answer) => print_answer(&answer, output),
+        Err(error) => report_unreachable(&error, config),
     }
 }
 
-fn show(answer: &CommandResponse, output: Output) -> Exit {
+fn print_answer(answer: &CommandResponse, output: OutputFormat) -> CliExit {
     let exit = match answer.outcome {
         CommandOutcome::Done | CommandOutcome::NothingToDo | CommandOutcome::Started | CommandOutcome::Preview => {
-            Exit::Well
+            CliExit::Success
         }
-        CommandOutcome::Refused | CommandOutcome::Blocked | CommandOutcome::PlanChanged => Exit::Held,
-        CommandOutcome::Unknown => Exit::CannotTell,
+        CommandOutcome::Refused | CommandOutcome::Blocked | CommandOutcome::PlanChanged => CliExit::Blocked,
+        CommandOutcome::Unknown => CliExit::Unknown,
     };
-    if answer.simulated && output == Output::Text {
-        out(SIMULATION_NOTICE);
+    if answer.simulated && output == OutputFormat::Text {
+        print_line(SIMULATION_NOTICE);
     }
     match (output, exit) {
-        (Output::Json, _) => return out_json(answer).max(exit),
-        (Output::Text, Exit::Well) => out(&answer.text),
-        (Output::Text, Exit::CannotTell) => error_line(&format!("defib: {}", answer.text)),
-        (Output::Text, _) => error_line(&format!("defib: refused: {}", answer.text)),
+        (OutputFormat::Json, _) => return print_json(answer).max(exit),
+        (OutputFormat::Text, CliExit::Success) => print_line(&answer.text),
+        (OutputFormat::Text, CliExit::Unknown) => print_error(&format!("defib: {}", answer.text)),
+        (OutputFormat::Text, _) => print_error(&format!("defib: refused: {}", answer.text)),
     }
     exit
 }

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use defib_engine::playbook::Playbook;
 
-use super::{Exit, error_line, out, out_json, with};
+use super::{CliExit, print_error, print_json, print_line, with_config};
 use crate::config::{self, Config};
-use crate::{compose, faults};
+use crate::{compose, file_checks};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -15,13 +15,13 @@ use crate::{compose, faults};
     defib config check prod.yaml --without-credentials    in CI, where the keys are not\n  \
     defib config schema > defib.schema.json               for an editor\n\n\
     Exit codes: 0 nothing is wrong, 2 something is wrong")]
-pub(super) struct Typed {
+pub(super) struct ConfigArgs {
     #[command(subcommand)]
-    what: What,
+    what: ConfigSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum ConfigSubcommand {
     /// Show every mistake in a configuration, in its playbooks and in its credentials, each with its line
     ///
     /// It asks no cluster. If nothing is wrong, it says on one line what is configured.
@@ -44,32 +44,35 @@ enum What {
     Schema,
 }
 
-pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
-    match &typed.what {
-        What::Schema => out_json(&config::config_schema()),
-        What::Check { file, without_credentials } => with(file.as_deref().unwrap_or(config), |config, playbooks| {
-            check(&config, &playbooks, *without_credentials)
-        }),
+pub(super) fn main(args: &ConfigArgs, config: &Path) -> CliExit {
+    match &args.what {
+        ConfigSubcommand::Schema => print_json(&config::config_schema()),
+        ConfigSubcommand::Check { file, without_credentials } => {
+            with_config(file.as_deref().unwrap_or(config), |config, playbooks| {
+                validate_config(&config, &playbooks, *without_credentials)
+            })
+        }
     }
 }
 
-fn check(config: &Config, playbooks: &[Playbook], without_credentials: bool) -> Exit {
-    let faults = if without_credentials { Vec::new() } else { faults::of(config) };
-    faults.iter().for_each(|fault| error_line(&fault.to_string()));
-    compose::warnings(config, playbooks).iter().for_each(|text| error_line(&format!("defib: {text}")));
-    let corrections = compose::corrections(config, playbooks);
+fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials: bool) -> CliExit {
+    let faults = if without_credentials { Vec::new() } else { file_checks::check_config_files(config) };
+    faults.iter().for_each(|fault| print_error(&fault.to_string()));
+    compose::config_warnings(config, playbooks).iter().for_each(|text| print_error(&format!("defib: {text}")));
+    let corrections = compose::allowlist_corrections(config, playbooks);
     for correction in &corrections {
-        error_line(&format!("defib: What to do: see in `defib playbook list` what each does. Then, {correction}"));
+        print_error(&format!("defib: What to do: see in `defib playbook list` what each does. Then, {correction}"));
     }
     if !corrections.is_empty() || faults.iter().any(|fault| !fault.is_warning) {
-        return Exit::Misuse;
+        return CliExit::UsageError;
     }
     let cluster = |cluster: &config::ClusterConfig| {
-        let allowed: Vec<&str> = compose::armed(cluster, playbooks).map(|one| one.name.as_str()).collect();
+        let allowed: Vec<&str> =
+            compose::allowed_playbooks(cluster, playbooks).map(|playbook| playbook.name.as_str()).collect();
         let allowed = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
         format!("{} ({} nodes, allowed: {allowed})", cluster.name, cluster.nodes.len())
     };
     let clusters: Vec<String> = config.clusters.iter().map(cluster).collect();
-    out(&format!("{} is right: mode {}; {}", config.file.display(), config.mode, clusters.join(", ")));
-    Exit::Well
+    print_line(&format!("{} is right: mode {}; {}", config.file.display(), config.mode, clusters.join(", ")));
+    CliExit::Success
 }

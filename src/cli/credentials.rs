@@ -2,30 +2,30 @@
 //! names, before anything else starts.
 
 mod issue;
+pub(super) mod privileges;
 mod proxmox;
-pub(super) mod rights;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::{Args, Subcommand};
 
-use super::{Exit, error_line, with};
+use super::{CliExit, print_error, with_config};
 use crate::config::Config;
-use crate::faults;
+use crate::file_checks;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     defib credentials issue --from controlplane.yaml --out pki\n  \
     defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out pki\n  \
     defib credentials proxmox")]
-pub(super) struct Typed {
+pub(super) struct CredentialsArgs {
     #[command(subcommand)]
-    what: What,
+    what: CredentialsSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum CredentialsSubcommand {
     /// Make client certificates for API servers and etcd, signed by the cluster's own CAs
     ///
     /// Run it where the keys of the CAs are. defib reads them once and writes them nowhere. Copy only the folder --out
@@ -36,7 +36,7 @@ enum What {
         cd /etc/kubernetes/pki; defib credentials issue \
         --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out ~/pki\n\n\
         Exit codes: 0 written, 2 misuse")]
-    Issue(issue::Issue),
+    Issue(issue::IssueArgs),
     /// Print the commands that make defib's tokens in Proxmox, with the least rights that serve
     ///
     /// The commands are for the hypervisors, nodes and VMs in defib.yaml. defib runs none of them, and asks nobody. Run
@@ -45,16 +45,16 @@ enum What {
     Proxmox,
 }
 
-pub(super) fn main(typed: &Typed, file: &Path) -> Exit {
-    match &typed.what {
-        What::Issue(typed) => issue::main(typed),
-        What::Proxmox => with(file, |config, _| proxmox::main(&config)),
+pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
+    match &args.what {
+        CredentialsSubcommand::Issue(args) => issue::main(args),
+        CredentialsSubcommand::Proxmox => with_config(file, |config, _| proxmox::main(&config)),
     }
 }
 
 /// Prints every fault. Returns the names of the clusters with a source that cannot be read.
-pub(super) fn tell(config: &Config) -> BTreeSet<String> {
-    let faults = faults::of(config);
-    faults.iter().for_each(|fault| error_line(&fault.to_string()));
-    faults.into_iter().filter_map(|fault| fault.blinds).collect()
+pub(super) fn report_credential_faults(config: &Config) -> BTreeSet<String> {
+    let faults = file_checks::check_config_files(config);
+    faults.iter().for_each(|fault| print_error(&fault.to_string()));
+    faults.into_iter().filter_map(|fault| fault.observe_only_cluster).collect()
 }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use defib_engine::time::UnixMs;
 use serde::Serialize;
 
-use super::incident::{Found, Which};
-use super::{Exit, Output, again, error_line, out, out_json, quoted, sentence};
+use super::incident::{IncidentSelector, LoadedIncident};
+use super::{CliExit, OutputFormat, print_error, print_json, print_line, print_sentence, self_invocation, shell_quote};
 use crate::api::{API_VERSION, SIMULATION_NOTICE};
 use crate::config::Config;
 use crate::execute::{EVIDENCE_DIR, evidence_file_stem};
@@ -18,44 +18,44 @@ use crate::journal::recording;
 use crate::logs::{LogDirectory, NodeLog};
 use crate::wall_clock;
 
-/// The greatest number of bytes that are printed of one file. Logs are already limited when they are read.
-const PRINTED_MAX: u64 = 32 * 1024 * 1024;
+/// Maximum bytes printed per file. Logs are already limited when they are collected.
+const MAX_PRINTED_BYTES: u64 = 32 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     defib evidence                   of the newest outage\n  \
     defib evidence I-7 --full | less\n\n\
     Exit codes: 0 done, 2 misuse, or no such incident, 4 there is no journal, or no incident in it")]
-pub(super) struct Typed {
+pub(super) struct EvidenceArgs {
     #[command(flatten)]
-    which: Which,
+    which: IncidentSelector,
     /// Print the saved logs, too
     #[arg(long, conflicts_with = "output")]
     full: bool,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// A saved file.
 #[derive(Debug, Serialize)]
-struct Kept {
-    what: What,
-    /// The node; none: the file is about the whole cluster.
+struct EvidenceFile {
+    #[serde(rename = "what")]
+    kind: EvidenceKind,
+    /// `None` if the file covers the whole cluster.
     node: Option<String>,
-    /// When, Unix milliseconds.
+    /// Unix time in milliseconds.
     at_ms: i64,
     file: PathBuf,
     bytes: u64,
-    /// Of [`What::Received`], whose `file` is a folder.
+    /// Set for [`EvidenceKind::Received`], whose `file` is a directory.
     #[serde(skip)]
-    received: Option<NodeLog>,
+    received_log: Option<NodeLog>,
 }
 
-/// The content of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum What {
+enum EvidenceKind {
     /// A machine's logs from before an action.
     Logs,
     /// The lines that a machine sent around the incident.
@@ -66,110 +66,130 @@ enum What {
     Recording,
 }
 
-pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
-    let found = match typed.which.find(config) {
-        Ok(found) => found,
+pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
+    let incident = match args.which.load(config) {
+        Ok(incident) => incident,
         Err(exit) => return exit,
     };
-    let kept = kept(&found, &config.journal_dir);
-    let (id, cluster, defib) = (&found.id, &found.cluster, again(config));
-    if typed.output == Output::Json {
-        return out_json(&serde_json::json!({
-            "version": API_VERSION, "model": found.model, "cluster": cluster, "incident": id, "kept": kept,
+    let evidence = collect_evidence(&incident, &config.journal_dir);
+    let (id, cluster, command_prefix) = (&incident.id, &incident.cluster, self_invocation(config));
+    if args.output == OutputFormat::Json {
+        return print_json(&serde_json::json!({
+            "version": API_VERSION, "model": incident.is_model, "cluster": cluster, "incident": id, "kept": evidence,
         }));
     }
-    if found.model {
-        out(SIMULATION_NOTICE);
+    if incident.is_model {
+        print_line(SIMULATION_NOTICE);
     }
-    if kept.is_empty() {
-        sentence(&format!("No file was kept of {id} in {cluster}, or somebody deleted it. The journal has the rest:"));
-        out(&format!("NEXT  {defib} report {id}"));
-        return Exit::Well;
+    if evidence.is_empty() {
+        print_sentence(&format!(
+            "No file was kept of {id} in {cluster}, or somebody deleted it. The journal has the rest:"
+        ));
+        print_line(&format!("NEXT  {command_prefix} report {id}"));
+        return CliExit::Success;
     }
-    out(&format!("Kept of {id} in {cluster}:"));
-    for one in &kept {
-        out(&format!("  {}", one.line()));
-        out(&format!("    {}", one.file.display()));
+    print_line(&format!("Kept of {id} in {cluster}:"));
+    for item in &evidence {
+        print_line(&format!("  {}", item.summary_line()));
+        print_line(&format!("    {}", item.file.display()));
     }
-    let of = |what: What| kept.iter().filter(move |one| one.what == what);
-    let logs = || of(What::Logs).chain(of(What::Received));
-    if typed.full {
-        return logs().map(print).max().unwrap_or(Exit::Well);
+    let of_kind = |kind: EvidenceKind| evidence.iter().filter(move |item| item.kind == kind);
+    let logs = || of_kind(EvidenceKind::Logs).chain(of_kind(EvidenceKind::Received));
+    if args.full {
+        return logs().map(print_evidence).max().unwrap_or(CliExit::Success);
     }
     if logs().next().is_some() {
-        out(&format!("NEXT  {defib} evidence {id} --full | less"));
+        print_line(&format!("NEXT  {command_prefix} evidence {id} --full | less"));
     }
-    for one in of(What::Recording) {
-        out(&format!("NEXT  defib replay {}", quoted(&one.file)));
-        out("      shows what defib would do with other playbooks or limits");
+    for item in of_kind(EvidenceKind::Recording) {
+        print_line(&format!("NEXT  defib replay {}", shell_quote(&item.file)));
+        print_line("      shows what defib would do with other playbooks or limits");
     }
-    Exit::Well
+    CliExit::Success
 }
 
-impl Kept {
-    fn line(&self) -> String {
-        let what = match self.what {
-            What::Logs => "logs",
-            What::Received => "received log lines",
-            What::Snapshot => "snapshot of etcd",
-            What::Recording => "flight recording",
+impl EvidenceFile {
+    fn summary_line(&self) -> String {
+        let label = match self.kind {
+            EvidenceKind::Logs => "logs",
+            EvidenceKind::Received => "received log lines",
+            EvidenceKind::Snapshot => "snapshot of etcd",
+            EvidenceKind::Recording => "flight recording",
         };
         let node = self.node.as_ref().map_or_else(String::new, |node| format!(", {node}"));
         let (at, size) = (wall_clock::format_date_time(self.at_ms), self.bytes.div_ceil(1024));
-        format!("{at}  {what}{node}, {size} KiB:")
+        format!("{at}  {label}{node}, {size} KiB:")
     }
 }
 
-fn print(one: &Kept) -> Exit {
-    let printed = match &one.received {
+fn print_evidence(item: &EvidenceFile) -> CliExit {
+    let result = match &item.received_log {
         Some(log) => {
-            out(&format!("\n== lines that {} sent", one.node.as_deref().unwrap_or_default()));
+            print_line(&format!("\n== lines that {} sent", item.node.as_deref().unwrap_or_default()));
             log.read_all()
-                .try_for_each(|line| line.map(|line| out(&line.to_string())))
+                .try_for_each(|line| line.map(|line| print_line(&line.to_string())))
                 .map_err(|error| error.to_string())
         }
         None => {
-            let bytes = file::read_limited(&one.file, PRINTED_MAX).map_err(|error| error.to_string());
-            bytes.map(|bytes| out(&format!("\n{}", String::from_utf8_lossy(&bytes))))
+            let bytes = file::read_limited(&item.file, MAX_PRINTED_BYTES).map_err(|error| error.to_string());
+            bytes.map(|bytes| print_line(&format!("\n{}", String::from_utf8_lossy(&bytes))))
         }
     };
-    match printed {
-        Ok(()) => Exit::Well,
+    match result {
+        Ok(()) => CliExit::Success,
         Err(error) => {
-            error_line(&format!("defib: cannot read {}: {error}", one.file.display()));
-            Exit::CannotTell
+            print_error(&format!("defib: cannot read {}: {error}", item.file.display()));
+            CliExit::Unknown
         }
     }
 }
 
-/// The existing files of the incident's actions, the lines that were kept with it, and its recording.
-fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
+/// Collects the files saved by the incident's actions, the log lines stored with it, and its recording.
+fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFile> {
     let entries = std::fs::read_dir(journal.join(EVIDENCE_DIR)).into_iter().flatten().flatten();
     let files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    let mut kept: Vec<Kept> = Vec::new();
-    let about = |what, node: Option<&str>, at_ms, file: &Path| {
+    let mut evidence: Vec<EvidenceFile> = Vec::new();
+    let describe_file = |kind, node: Option<&str>, at_ms, file: &Path| {
         let bytes = file.metadata().ok()?.len();
-        Some(Kept { what, node: node.map(str::to_owned), at_ms, file: file.to_owned(), bytes, received: None })
+        Some(EvidenceFile {
+            kind,
+            node: node.map(str::to_owned),
+            at_ms,
+            file: file.to_owned(),
+            bytes,
+            received_log: None,
+        })
     };
-    let past = JournalHistory::from_rows(&found.rows);
-    let runs = past.cluster(&found.cluster).runs.iter();
-    for run in runs.filter(|run| run.decision.1.incident.as_ref() == Some(&found.id)) {
+    let history = JournalHistory::from_rows(&incident.rows);
+    let runs = history.cluster(&incident.cluster).runs.iter();
+    for run in runs.filter(|run| run.decision.1.incident.as_ref() == Some(&incident.id)) {
         for (row, step) in &run.steps {
             let name = evidence_file_stem(&step.step);
             for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {
-                let what = if file.extension().is_some_and(|end| end == "txt") { What::Logs } else { What::Snapshot };
-                kept.extend(about(what, Some(&run.decision.1.node), row.at_ms, file));
+                let kind = if file.extension().is_some_and(|extension| extension == "txt") {
+                    EvidenceKind::Logs
+                } else {
+                    EvidenceKind::Snapshot
+                };
+                evidence.extend(describe_file(kind, Some(&run.decision.1.node), row.at_ms, file));
             }
         }
     }
     for (node, log) in
-        LogDirectory::in_journal_dir(journal).list_incident_logs(&found.cluster, &found.id).unwrap_or_default()
+        LogDirectory::in_journal_dir(journal).list_incident_logs(&incident.cluster, &incident.id).unwrap_or_default()
     {
-        let one = about(What::Received, Some(&node), found.opened_ms, log.as_ref());
-        kept.extend(one.map(|one| Kept { bytes: log.size_bytes().unwrap_or(0), received: Some(log), ..one }));
+        let item = describe_file(EvidenceKind::Received, Some(&node), incident.opened_ms, log.as_ref());
+        evidence.extend(item.map(|item| EvidenceFile {
+            bytes: log.size_bytes().unwrap_or(0),
+            received_log: Some(log),
+            ..item
+        }));
     }
-    let recording = |name: &String| recording::find_recording(journal, name, &found.id, UnixMs(found.opened_ms));
-    let recordings: BTreeSet<PathBuf> = found.stored_names.iter().filter_map(recording).collect();
-    kept.extend(recordings.iter().filter_map(|file| about(What::Recording, None, found.opened_ms, file)));
-    kept
+    let find_recording =
+        |name: &String| recording::find_recording(journal, name, &incident.id, UnixMs(incident.opened_ms));
+    let recordings: BTreeSet<PathBuf> = incident.stored_names.iter().filter_map(find_recording).collect();
+    evidence.extend(
+        recordings.iter().filter_map(|file| describe_file(EvidenceKind::Recording, None, incident.opened_ms, file)),
+    );
+    evidence
 }

@@ -18,53 +18,57 @@ use std::process::ExitCode;
 
 use crate::api::HealthLevel;
 
-/// How a command ended.
+/// The outcome of a command, in ascending order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Exit {
+pub enum CliExit {
     /// 0
-    Well,
+    Success,
     /// 5
     Degraded,
     /// 4
-    CannotTell,
+    Unknown,
     /// 3
-    Held,
+    Blocked,
     /// 1
     Unhealthy,
     /// 2
-    Misuse,
+    UsageError,
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> ExitCode {
+impl From<CliExit> for ExitCode {
+    fn from(exit: CliExit) -> ExitCode {
         ExitCode::from(match exit {
-            Exit::Well => 0,
-            Exit::Unhealthy => 1,
-            Exit::Misuse => 2,
-            Exit::Held => 3,
-            Exit::CannotTell => 4,
-            Exit::Degraded => 5,
+            CliExit::Success => 0,
+            CliExit::Unhealthy => 1,
+            CliExit::UsageError => 2,
+            CliExit::Blocked => 3,
+            CliExit::Unknown => 4,
+            CliExit::Degraded => 5,
         })
     }
 }
 
-impl Exit {
-    /// The exit code for a cluster's level; `strict`: a cluster at risk is not healthy.
-    pub(super) fn at(level: HealthLevel, strict: bool) -> Exit {
+impl CliExit {
+    /// Returns the exit code for a cluster's health level. With `strict`, a cluster at risk counts as degraded.
+    pub(super) fn from_level(level: HealthLevel, strict: bool) -> CliExit {
         match level {
-            HealthLevel::Risk if strict => Exit::Degraded,
-            HealthLevel::Healthy | HealthLevel::Risk => Exit::Well,
-            HealthLevel::Degraded => Exit::Degraded,
-            HealthLevel::Outage => Exit::Unhealthy,
-            HealthLevel::Unknown => Exit::CannotTell,
+            HealthLevel::Risk if strict => CliExit::Degraded,
+            HealthLevel::Healthy | HealthLevel::Risk => CliExit::Success,
+            HealthLevel::Degraded => CliExit::Degraded,
+            HealthLevel::Outage => CliExit::Unhealthy,
+            HealthLevel::Unknown => CliExit::Unknown,
         }
     }
 
-    /// The exit code for all `watched` clusters. If `others` are missing, or none is watched, the result is never
-    /// healthy. A known outage is more important than a missing cluster.
-    pub(super) fn of(watched: impl Iterator<Item = HealthLevel>, others: bool, strict: bool) -> Exit {
-        let watched = watched.map(|level| Exit::at(level, strict));
-        watched.chain(others.then_some(Exit::CannotTell)).max().unwrap_or(Exit::CannotTell)
+    /// Returns the exit code for all `watched` clusters. Never succeeds if a cluster is unwatched or none is watched. A
+    /// known outage takes precedence over an unwatched cluster.
+    pub(super) fn from_levels(
+        watched: impl Iterator<Item = HealthLevel>,
+        has_unwatched: bool,
+        strict: bool,
+    ) -> CliExit {
+        let watched = watched.map(|level| CliExit::from_level(level, strict));
+        watched.chain(has_unwatched.then_some(CliExit::Unknown)).max().unwrap_or(CliExit::Unknown)
     }
 }
 
@@ -73,17 +77,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_not_watched_is_not_well_and_hides_no_outage() {
-        let of = |levels: &[HealthLevel], others| Exit::of(levels.iter().copied(), others, false);
-        assert_eq!(of(&[HealthLevel::Healthy], false), Exit::Well);
-        assert_eq!(of(&[HealthLevel::Healthy], true), Exit::CannotTell);
-        assert_eq!(of(&[HealthLevel::Healthy, HealthLevel::Outage], true), Exit::Unhealthy);
-        assert_eq!(of(&[HealthLevel::Unknown, HealthLevel::Outage], false), Exit::Unhealthy);
-        assert_eq!(of(&[HealthLevel::Risk, HealthLevel::Degraded], false), Exit::Degraded);
-        assert_eq!(of(&[], false), Exit::CannotTell);
+    fn unwatched_cluster_is_unknown_unless_there_is_an_outage() {
+        let exit_for =
+            |levels: &[HealthLevel], has_unwatched| CliExit::from_levels(levels.iter().copied(), has_unwatched, false);
+        assert_eq!(exit_for(&[HealthLevel::Healthy], false), CliExit::Success);
+        assert_eq!(exit_for(&[HealthLevel::Healthy], true), CliExit::Unknown);
+        assert_eq!(exit_for(&[HealthLevel::Healthy, HealthLevel::Outage], true), CliExit::Unhealthy);
+        assert_eq!(exit_for(&[HealthLevel::Unknown, HealthLevel::Outage], false), CliExit::Unhealthy);
+        assert_eq!(exit_for(&[HealthLevel::Risk, HealthLevel::Degraded], false), CliExit::Degraded);
+        assert_eq!(exit_for(&[], false), CliExit::Unknown);
         assert_eq!(
-            (Exit::at(HealthLevel::Risk, true), Exit::at(HealthLevel::Risk, false)),
-            (Exit::Degraded, Exit::Well)
+            (CliExit::from_level(HealthLevel::Risk, true), CliExit::from_level(HealthLevel::Risk, false)),
+            (CliExit::Degraded, CliExit::Success)
         );
     }
 }

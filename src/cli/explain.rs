@@ -1,13 +1,16 @@
-//! `defib explain`: why defib acts, or what blocks it: every finding with its causes, every block with its figures.
+//! `defib explain`: shows why defib acts or is blocked: each finding with its causes, each blocker with its values.
 //!
-//! The daemon is asked first, because only the daemon knows since when. Without a daemon, `explain` looks once and says
-//! so. After a rehearsal has ended there is no cluster to look at, so nothing is explained.
+//! Queries the daemon first, because only the daemon knows when a finding began. Without a daemon it probes once and
+//! says so. After a rehearsal has ended there is no cluster to probe, so nothing is explained.
 
 use defib_engine::playbook::Playbook;
 
-use super::call::{CallError, Caller, unreached, unwatched};
-use super::recover::plan::{self, Wanted};
-use super::{Exit, Output, again, check, error_line, known, known_node, out_json, real, runtime, wrapped};
+use super::call::{DaemonClient, DaemonClientError, report_unreachable, unwatched_cluster_lines};
+use super::recover::plan::{self, PlanFilter};
+use super::{
+    CliExit, OutputFormat, build_runtime, check, print_error, print_json, print_wrapped, reject_rehearsal,
+    require_cluster, require_node, self_invocation,
+};
 use crate::api::{ClusterStateJson, CommandRequest, HealthLevel, OfferedPlanJson, PlaybookPlanJson};
 use crate::config::Config;
 use crate::journal;
@@ -22,7 +25,7 @@ use crate::yaml::suggest_or_list;
     defib explain prod --node cp2 --output json\n  \
     defib explain --all                            every playbook on every node, and why it would run or not\n\n\
     Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict")]
-pub(super) struct Typed {
+pub(super) struct ExplainArgs {
     /// Only this cluster
     #[arg(value_name = "CLUSTER")]
     cluster: Option<String>,
@@ -37,182 +40,200 @@ pub(super) struct Typed {
     all: bool,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
     /// End with 5 also where a cluster is at risk
     #[arg(long)]
     strict: bool,
 }
 
-/// The greatest number of armed playbooks that are named.
-const ARMED_NAMED: usize = 4;
+/// Above this number, allowed playbooks are counted instead of listed.
+const MAX_LISTED_PLAYBOOKS: usize = 4;
 
-/// The explanation of one cluster.
 #[derive(serde::Serialize)]
-struct Explained {
+struct ClusterExplanation {
     #[serde(flatten)]
     state: ClusterStateJson,
     /// What defib would do if an operator asked for it.
     plans: Vec<OfferedPlanJson>,
-    /// The other plans. They are shown with `--all`.
+    /// Shown only with `--all`.
     #[serde(skip)]
-    rest: Vec<OfferedPlanJson>,
+    other_plans: Vec<OfferedPlanJson>,
 }
 
-pub(super) fn main(typed: &Typed, config: Config, playbooks: Vec<Playbook>) -> Exit {
-    if let Some(Err(exit)) = typed.cluster.as_deref().map(|name| known(name, &config)) {
+pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    if let Some(Err(exit)) = args.cluster.as_deref().map(|name| require_cluster(name, &config)) {
         return exit;
     }
-    if let Some(node) = &typed.node {
+    if let Some(node) = &args.node {
         let mut clusters =
-            config.clusters.iter().filter(|one| typed.cluster.as_ref().is_none_or(|name| *name == one.name));
-        if let Some(first) =
-            clusters.clone().next().filter(|_| !clusters.any(|one| one.nodes.iter().any(|own| own.name == *node)))
-            && let Err(exit) = known_node(node, first)
+            config.clusters.iter().filter(|cluster| args.cluster.as_ref().is_none_or(|name| *name == cluster.name));
+        if let Some(first) = clusters
+            .clone()
+            .next()
+            .filter(|_| !clusters.any(|cluster| cluster.nodes.iter().any(|candidate| candidate.name == *node)))
+            && let Err(exit) = require_node(node, first)
         {
             return exit;
         }
     }
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
-    if let Some(name) = typed.playbook.as_deref().filter(|name| !names.contains(name)) {
-        error_line(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
-        return Exit::Misuse;
+    if let Some(name) = args.playbook.as_deref().filter(|name| !names.contains(name)) {
+        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        return CliExit::UsageError;
     }
-    let runtime = match runtime() {
+    let runtime = match build_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    let mut explained = match runtime.block_on(ask(typed, &Caller::new(&config.journal_dir))) {
-        Ok(explained) => explained,
-        Err(error @ CallError::Absent(_)) if journal::writer_pid(&config.journal_dir).is_none() => {
-            if let Err(exit) = real(&config) {
+    let mut explanations = match runtime.block_on(fetch_explanations(args, &DaemonClient::new(&config.journal_dir))) {
+        Ok(explanations) => explanations,
+        Err(error @ DaemonClientError::NotListening(_)) if journal::writer_pid(&config.journal_dir).is_none() => {
+            if let Err(exit) = reject_rehearsal(&config) {
                 return exit;
             }
-            error_line(&format!("defib: {error}; what follows was seen once, by one look"));
-            if let Some(text) = without_daemon(typed, &config) {
-                error_line(&text);
+            print_error(&format!("defib: {error}; what follows was seen once, by one look"));
+            if let Some(text) = ignored_options_warning(args, &config) {
+                print_error(&text);
             }
-            let look = check::Typed::of(typed.cluster.clone(), typed.output, typed.strict);
-            return check::main(&look, config, playbooks);
+            let check_args = check::CheckArgs::new(args.cluster.clone(), args.output, args.strict);
+            return check::main(&check_args, config, playbooks);
         }
-        Err(error) => return unreached(&error, &config),
+        Err(error) => return report_unreachable(&error, &config),
     };
-    let unwatched = match typed.cluster {
+    let unwatched = match args.cluster {
         Some(_) => Vec::new(),
-        None => unwatched(&config, explained.iter().map(|one| one.state.cluster.as_str())),
-    };
-    let exit = Exit::of(explained.iter().map(|one| one.state.headline.state), !unwatched.is_empty(), typed.strict);
-    if typed.output == Output::Json {
-        if typed.all {
-            explained.iter_mut().for_each(|one| one.plans.append(&mut one.rest));
+        None => {
+            unwatched_cluster_lines(&config, explanations.iter().map(|explanation| explanation.state.cluster.as_str()))
         }
-        return out_json(&explained).max(exit);
+    };
+    let exit = CliExit::from_levels(
+        explanations.iter().map(|explanation| explanation.state.headline.state),
+        !unwatched.is_empty(),
+        args.strict,
+    );
+    if args.output == OutputFormat::Json {
+        if args.all {
+            explanations.iter_mut().for_each(|explanation| explanation.plans.append(&mut explanation.other_plans));
+        }
+        return print_json(&explanations).max(exit);
     }
-    let defib = again(&config);
-    wrapped(explained.iter().flat_map(|one| lines(one, typed, &defib)).chain(unwatched));
+    let command_prefix = self_invocation(&config);
+    print_wrapped(
+        explanations
+            .iter()
+            .flat_map(|explanation| render_explanation(explanation, args, &command_prefix))
+            .chain(unwatched),
+    );
     exit
 }
 
-/// The options that one look cannot answer, and the command that can. None if no such option is given.
-fn without_daemon(typed: &Typed, config: &Config) -> Option<String> {
-    let playbook = typed.playbook.iter().map(|name| format!("--playbook {name}"));
-    let node = typed.node.iter().map(|name| format!("--node {name}"));
-    let options = playbook.chain(node).chain(typed.all.then(|| "--all".to_owned())).collect::<Vec<_>>().join(" ");
-    let cluster = match &typed.cluster {
+/// Returns a warning about options that need the daemon, with an alternative command. `None` if none was given.
+fn ignored_options_warning(args: &ExplainArgs, config: &Config) -> Option<String> {
+    let playbook = args.playbook.iter().map(|name| format!("--playbook {name}"));
+    let node = args.node.iter().map(|name| format!("--node {name}"));
+    let options = playbook.chain(node).chain(args.all.then(|| "--all".to_owned())).collect::<Vec<_>>().join(" ");
+    let cluster = match &args.cluster {
         _ if config.clusters.len() == 1 => String::new(),
         named => format!(" --cluster {}", named.as_deref().unwrap_or("NAME")),
     };
-    let command = format!("{} recover --dry-run{cluster} {options}", again(config));
+    let command = format!("{} recover --dry-run{cluster} {options}", self_invocation(config));
     (!options.is_empty())
         .then(|| format!("defib: one look ignores {options}. To see what playbooks would do: {command}"))
 }
 
-async fn ask(typed: &Typed, caller: &Caller) -> Result<Vec<Explained>, CallError> {
-    let path = typed.cluster.as_ref().map_or_else(|| "status".to_owned(), |name| format!("status?cluster={name}"));
-    let states: Vec<ClusterStateJson> = caller.get(&path).await?;
-    let mut explained = Vec::new();
+async fn fetch_explanations(
+    args: &ExplainArgs,
+    client: &DaemonClient,
+) -> Result<Vec<ClusterExplanation>, DaemonClientError> {
+    let path = args.cluster.as_ref().map_or_else(|| "status".to_owned(), |name| format!("status?cluster={name}"));
+    let states: Vec<ClusterStateJson> = client.get(&path).await?;
+    let mut explanations = Vec::new();
     for state in states {
-        let asked = CommandRequest {
+        let request = CommandRequest {
             cluster: Some(state.cluster.clone()),
-            playbook: typed.playbook.clone(),
-            node: typed.node.clone(),
+            playbook: args.playbook.clone(),
+            node: args.node.clone(),
             preview: true,
             ..CommandRequest::default()
         };
-        let answer = caller.preview(&asked).await?;
-        let wanted = Wanted { playbook: typed.playbook.as_deref(), node: typed.node.as_deref(), all: typed.all };
-        let (plans, rest) = wanted.split(answer.plans);
-        explained.push(Explained { state, plans, rest });
+        let answer = client.preview(&request).await?;
+        let filter = PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), all: args.all };
+        let (plans, other_plans) = filter.split(answer.plans);
+        explanations.push(ClusterExplanation { state, plans, other_plans });
     }
-    Ok(explained)
+    Ok(explanations)
 }
 
-fn lines(one: &Explained, typed: &Typed, defib: &str) -> Vec<String> {
-    let state = &one.state;
-    let mut notices = plan::notices(state);
+fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, command_prefix: &str) -> Vec<String> {
+    let state = &explanation.state;
+    let mut notices = plan::daemon_notices(state);
     if state.mode != "observe" && state.pauses.is_empty() && state.headline.state != HealthLevel::Healthy {
         notices.push("  first   `defib pause --reason WHY`, if you restart a node yourself".to_owned());
     }
-    let mut lines = status_screen::render_explain(state, &notices, defib);
+    let mut lines = status_screen::render_explain(state, &notices, command_prefix);
     lines.push(String::new());
-    lines.extend(decided(state, typed));
+    lines.extend(render_decisions(state, args));
     // One playbook or one node is shown with every check.
-    if !typed.all && (typed.playbook.is_some() || typed.node.is_some()) {
-        lines.extend(one.plans.iter().flat_map(plan::lines));
+    if !args.all && (args.playbook.is_some() || args.node.is_some()) {
+        lines.extend(explanation.plans.iter().flat_map(plan::render_plan));
     }
-    if typed.all {
-        lines.extend(plan::every(one.plans.iter().chain(&one.rest)));
+    if args.all {
+        lines.extend(plan::render_all_plans(explanation.plans.iter().chain(&explanation.other_plans)));
     } else {
-        lines.extend(plan::left_out(one.rest.len()));
+        lines.extend(plan::hidden_plans_note(explanation.other_plans.len()));
     }
     lines
 }
 
-/// What defib does by itself, what it would do, and what blocks the rest.
-fn decided(state: &ClusterStateJson, typed: &Typed) -> Vec<String> {
-    let armed = match state.allowed_playbooks.len() {
+/// Renders the active run, the playbooks that would run, and the blockers of the rest.
+fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String> {
+    let allowed = match state.allowed_playbooks.len() {
         0 => "nothing".to_owned(),
-        1..=ARMED_NAMED => state.allowed_playbooks.join(", "),
-        many => format!("{many} playbooks"),
+        1..=MAX_LISTED_PLAYBOOKS => state.allowed_playbooks.join(", "),
+        count => format!("{count} playbooks"),
     };
-    let mut lines = vec![format!("PLAYBOOKS in mode {}; allowed: {armed}", state.mode)];
-    if let Some(why) = &state.without_journal {
-        lines.push(format!("  nothing, ever: {why}"));
+    let mut lines = vec![format!("PLAYBOOKS in mode {}; allowed: {allowed}", state.mode)];
+    if let Some(reason) = &state.without_journal {
+        lines.push(format!("  nothing, ever: {reason}"));
     }
-    if let Some(why) = &state.observe_only_reason {
-        lines.push(format!("  nothing, until that is mended: {why}"));
+    if let Some(reason) = &state.observe_only_reason {
+        lines.push(format!("  nothing, until that is mended: {reason}"));
     }
-    let asked = |playbook: &str, node: &str| {
-        typed.playbook.as_ref().is_none_or(|name| playbook == *name)
-            && typed.node.as_ref().is_none_or(|name| node == *name)
+    let is_selected = |playbook: &str, node: &str| {
+        args.playbook.as_ref().is_none_or(|name| playbook == *name)
+            && args.node.as_ref().is_none_or(|name| node == *name)
     };
-    let run = state.run.as_ref().filter(|run| asked(&run.playbook, &run.node));
+    let run = state.run.as_ref().filter(|run| is_selected(&run.playbook, &run.node));
     lines.extend(run.map(|run| format!("  {} {}: {}", run.playbook, run.node, run.phase)));
-    let wanted = |plan: &&PlaybookPlanJson| {
-        let runs = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
-        !runs && asked(&plan.playbook, &plan.node) && (typed.all || typed.playbook.is_some() || !plan.inapplicable)
+    let is_shown = |plan: &&PlaybookPlanJson| {
+        let is_running = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
+        !is_running
+            && is_selected(&plan.playbook, &plan.node)
+            && (args.all || args.playbook.is_some() || !plan.inapplicable)
     };
-    let plans: Vec<&PlaybookPlanJson> = state.decisions.iter().filter(wanted).collect();
+    let plans: Vec<&PlaybookPlanJson> = state.decisions.iter().filter(is_shown).collect();
     if plans.is_empty() && run.is_none() {
         lines.push("  nothing: no open finding calls for a playbook that is allowed".to_owned());
     }
     for plan in plans.iter().filter(|plan| plan.would_run) {
-        let lacks: Vec<&str> = plan.blockers.iter().map(|hold| hold.text.as_str()).collect();
-        let lacks = if lacks.is_empty() { "starts now".to_owned() } else { format!("ready, but {}", lacks.join("; ")) };
-        lines.push(format!("  {} {}: {lacks}", plan.playbook, plan.node));
-        lines.extend(plan.unproven.then(|| plan::UNPROVEN.to_owned()));
+        let pending: Vec<&str> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
+        let pending =
+            if pending.is_empty() { "starts now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
+        lines.push(format!("  {} {}: {pending}", plan.playbook, plan.node));
+        lines.extend(plan.unproven.then(|| plan::UNPROVEN_WARNING.to_owned()));
     }
-    let held = plans.iter().filter(|plan| !plan.would_run);
-    let held = held.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
-    // Playbooks that were asked for are shown with everything that blocks them.
-    let one = typed.all || typed.playbook.is_some() || typed.node.is_some();
-    let held = if one {
-        lines_by_playbook(held)
+    let blocked = plans.iter().filter(|plan| !plan.would_run);
+    let blocked = blocked.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+    // Explicitly selected playbooks are shown with all their blockers.
+    let detailed = args.all || args.playbook.is_some() || args.node.is_some();
+    let blocked = if detailed {
+        lines_by_playbook(blocked)
     } else {
-        lines_by_blocker(held).iter().map(|text| format!("  {text}")).collect()
+        lines_by_blocker(blocked).iter().map(|text| format!("  {text}")).collect()
     };
-    if !held.is_empty() {
+    if !blocked.is_empty() {
         lines.push("BLOCKED, and by what".to_owned());
     }
-    lines.extend(held);
+    lines.extend(blocked);
     lines
 }

@@ -1,4 +1,4 @@
-//! The first words of the program: what `defib` alone says, the list of commands in `--help`, and the completions.
+//! Output of `defib` without arguments, the command list in `--help`, and shell completions.
 
 use std::path::Path;
 
@@ -6,36 +6,42 @@ use clap::builder::PossibleValuesParser;
 use clap_complete::Shell;
 use defib_model::scenario;
 
-use super::{Exit, again, out, show};
+use super::{CliExit, print_line, print_styled, self_invocation};
 use crate::config::load_config_lenient;
 use crate::report::wrap;
 
-/// The commands by what people want, the most common first. A command that is not named here is set up with.
-const GROUPS: [(&str, &[&str]); 3] = [
+/// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
+const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
     ("Look", &["top", "status", "check", "explain", "logs", "history", "report", "evidence", "audit", "dashboard"]),
     ("Act", &["recover", "approve", "pause", "resume", "ack", "snapshot"]),
     ("Set up and try", &["rehearse", "init", "credentials", "config", "run", "reload", "notify", "playbook", "replay"]),
 ];
-/// The man page has these lines, too, and indents them.
-const COLUMNS: usize = 72;
+/// Narrow, because the man page indents these lines.
+const HELP_COLUMNS: usize = 72;
 
-/// The command line with its commands in groups. clap knows only one list.
-pub(super) fn grouped(command: clap::Command) -> clap::Command {
-    let place = |name: &str| {
-        let within =
-            |(group, (_, names)): (usize, &(&str, &[&str]))| Some((group, names.iter().position(|one| *one == name)?));
-        GROUPS.iter().enumerate().find_map(within).unwrap_or((GROUPS.len() - 1, usize::MAX))
+/// Installs a help template that groups the subcommands. clap supports only a flat list.
+pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
+    let sort_key = |name: &str| {
+        let position_in_group = |(group, (_, names)): (usize, &(&str, &[&str]))| {
+            Some((group, names.iter().position(|listed| *listed == name)?))
+        };
+        COMMAND_GROUPS.iter().enumerate().find_map(position_in_group).unwrap_or((COMMAND_GROUPS.len() - 1, usize::MAX))
     };
-    let mut commands: Vec<_> = command.get_subcommands().map(|one| (place(one.get_name()), one)).collect();
-    commands.sort_by_key(|(place, _)| *place);
-    let names = commands.iter().map(|(_, one)| one.get_name().len()).max().unwrap_or(0);
-    // The package's script and the test of the released surface read this list: two blanks begin a command.
+    let mut commands: Vec<_> =
+        command.get_subcommands().map(|subcommand| (sort_key(subcommand.get_name()), subcommand)).collect();
+    commands.sort_by_key(|(key, _)| *key);
+    let name_width = commands.iter().map(|(_, subcommand)| subcommand.get_name().len()).max().unwrap_or(0);
+    // The packaging script and the released-interface test parse this list: a command line starts with two spaces.
     let mut lines = vec!["Commands:".to_owned()];
-    for group in commands.chunk_by(|(one, _), (next, _)| one.0 == next.0) {
-        lines.extend(group.first().map(|((number, _), _)| format!(" {}", GROUPS[*number].0.to_uppercase())));
-        for (_, one) in group {
-            let about = one.get_about().map(ToString::to_string).unwrap_or_default();
-            lines.extend(wrap(&format!("  {:<names$}  {about}", one.get_name()), names + 4, COLUMNS));
+    for group in commands.chunk_by(|(previous, _), (next, _)| previous.0 == next.0) {
+        lines.extend(group.first().map(|((index, _), _)| format!(" {}", COMMAND_GROUPS[*index].0.to_uppercase())));
+        for (_, subcommand) in group {
+            let description = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+            lines.extend(wrap(
+                &format!("  {:<name_width$}  {description}", subcommand.get_name()),
+                name_width + 4,
+                HELP_COLUMNS,
+            ));
         }
     }
     let list = lines.join("\n");
@@ -44,12 +50,12 @@ pub(super) fn grouped(command: clap::Command) -> clap::Command {
     ))
 }
 
-/// What to do first, as far as this host has come. A script that lost its command must not read "healthy", so this is a
-/// misuse.
-pub(super) fn first(file: &Path) -> Exit {
+/// Suggests next steps for the setup state of this host. Exits with a usage error, so that a script that omits the
+/// subcommand does not read the result as "healthy".
+pub(super) fn print_getting_started(file: &Path) -> CliExit {
     let config = load_config_lenient(file);
-    let defib = config.as_ref().map_or_else(|| "defib".to_owned(), again);
-    let (now, commands): (String, &[(&str, &str)]) = match &config {
+    let command_prefix = config.as_ref().map_or_else(|| "defib".to_owned(), self_invocation);
+    let (situation, commands): (String, &[(&str, &str)]) = match &config {
         Some(config) if crate::journal::writer_pid(&config.journal_dir).is_some() => (
             "It runs on this host.".to_owned(),
             &[
@@ -75,29 +81,30 @@ pub(super) fn first(file: &Path) -> Exit {
             &[("config check", "shows why"), ("rehearse", "plays an outage in ten seconds, without a cluster")],
         ),
     };
-    show("defib watches Kubernetes control planes from outside, and names the cause of an");
-    show(&format!("outage. {now}\n"));
-    for (command, what) in commands.iter().chain([&("help", "lists all commands")]) {
-        show(&format!("  {defib} {command:<14}# {what}"));
+    print_styled("defib watches Kubernetes control planes from outside, and names the cause of an");
+    print_styled(&format!("outage. {situation}\n"));
+    for (command, description) in commands.iter().chain([&("help", "lists all commands")]) {
+        print_styled(&format!("  {command_prefix} {command:<14}# {description}"));
     }
-    Exit::Misuse
+    CliExit::UsageError
 }
 
-/// Prints the completions, with the names of the stories.
-pub(super) fn completions(command: clap::Command, shell: Shell) -> Exit {
-    // clap takes only names that live as long as the program.
+/// Prints shell completions, including the story names.
+pub(super) fn print_completions(command: clap::Command, shell: Shell) -> CliExit {
+    // clap requires `'static` names.
     let stories: Vec<&'static str> = scenario::all().into_iter().map(|story| &*story.name.leak()).collect();
     let names = PossibleValuesParser::new(stories.iter().copied());
-    let mut command = command.mut_subcommand("rehearse", |one| one.mut_arg("story", |story| story.value_parser(names)));
+    let mut command =
+        command.mut_subcommand("rehearse", |rehearse| rehearse.mut_arg("story", |story| story.value_parser(names)));
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "defib", &mut script);
-    out(String::from_utf8_lossy(&script).trim_end());
+    print_line(String::from_utf8_lossy(&script).trim_end());
     // clap completes no arguments for fish.
     if shell == Shell::Fish {
-        out(&format!(
+        print_line(&format!(
             "complete -c defib -n \"__fish_defib_using_subcommand rehearse\" -f -a \"{}\"",
             stories.join(" ")
         ));
     }
-    Exit::Well
+    CliExit::Success
 }

@@ -1,21 +1,23 @@
-//! `defib history`: reads the journal while the daemon runs, or after it has ended.
+//! `defib history`: reads the journal, whether or not the daemon is running.
 
 use std::io::IsTerminal as _;
 
 use serde_json::Value;
 
-use super::{Exit, Output, error_line, out, out_json, recorded_cluster, unread, wrapped};
+use super::{
+    CliExit, OutputFormat, print_error, print_json, print_line, print_wrapped, recorded_cluster, report_journal_error,
+};
 use crate::config::Config;
 use crate::journal::{IntentRow, JournalError, JournalReader, RecordFilter, RecordRow};
 use crate::report::line;
 use crate::wall_clock;
 
-/// The kinds of row that have no line. They do not count against `--limit`.
-const WITHOUT_LINE: [&str; 4] = ["layers", "state", "delivered", "heirs"];
-/// The kinds of row that say what defib did, on which node, and with which result.
-const ACTIONS: [&str; 4] = ["decision", "outcome", "run", "harm"];
-/// The kind of row that says that a check blocks a playbook, or no longer does.
-const BLOCK: &str = "hold";
+/// Row kinds without a text line. They do not count against `--limit`.
+const HIDDEN_KINDS: [&str; 4] = ["layers", "state", "delivered", "heirs"];
+/// Row kinds that record what defib did, on which node, and with which result.
+const ACTION_KINDS: [&str; 4] = ["decision", "outcome", "run", "harm"];
+/// The row kind that records a blocker appearing or clearing.
+const BLOCKER_KIND: &str = "hold";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -23,7 +25,7 @@ const BLOCK: &str = "hold";
     defib history --actions     what defib changed, and how to undo it\n  \
     defib history --row 1234    the row that a report cites as [#1234]\n  \
     defib history --cluster prod --output json | jq '.intents'")]
-pub(super) struct Typed {
+pub(super) struct HistoryArgs {
     /// Only this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -41,128 +43,133 @@ pub(super) struct Typed {
     row: Option<i64>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
-pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
-    if let Some(seq) = typed.row {
-        return one(seq, typed.output, config);
+pub(super) fn main(args: &HistoryArgs, config: &Config) -> CliExit {
+    if let Some(seq) = args.row {
+        return print_row(seq, args.output, config);
     }
-    let cluster = match typed.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose() {
+    let cluster = match args.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose() {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
-    let listed =
-        JournalReader::open(&config.journal_dir).and_then(|reader| list(typed, cluster.as_deref(), &reader, config));
-    listed.unwrap_or_else(|error| unread(&error))
+    let result = JournalReader::open(&config.journal_dir)
+        .and_then(|reader| list_history(args, cluster.as_deref(), &reader, config));
+    result.unwrap_or_else(|error| report_journal_error(&error))
 }
 
-fn list(typed: &Typed, cluster: Option<&str>, reader: &JournalReader, config: &Config) -> Result<Exit, JournalError> {
-    let limit = usize::try_from(typed.limit).unwrap_or(usize::MAX);
-    let (kinds, except) = typed.kinds();
-    let wanted = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &except, ..RecordFilter::default() };
-    // Counted first, so that rows that a daemon adds meanwhile do not look like older ones.
-    let total = reader.count(&wanted)?;
-    let (mut records, intents) = (reader.query_records(limit, &wanted)?, reader.intents(limit)?);
+fn list_history(
+    args: &HistoryArgs,
+    cluster: Option<&str>,
+    reader: &JournalReader,
+    config: &Config,
+) -> Result<CliExit, JournalError> {
+    let limit = usize::try_from(args.limit).unwrap_or(usize::MAX);
+    let (kinds, except) = args.kind_filters();
+    let filter = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &except, ..RecordFilter::default() };
+    // Count first, so that rows the daemon adds meanwhile are not reported as omitted older rows.
+    let total = reader.count(&filter)?;
+    let (mut records, intents) = (reader.query_records(limit, &filter)?, reader.intents(limit)?);
     records.rows.reverse();
-    let bad = [records.unreadable.describe("record", "seq"), intents.unreadable.describe("intent", "rowid")];
-    let bad: Vec<String> = bad.into_iter().flatten().collect();
-    if !bad.is_empty() {
+    let damaged = [records.unreadable.describe("record", "seq"), intents.unreadable.describe("intent", "rowid")];
+    let damaged: Vec<String> = damaged.into_iter().flatten().collect();
+    if !damaged.is_empty() {
         let journal = config.journal_dir.display();
-        error_line(&format!("defib: rows of the journal in {journal} were not understood: {}", bad.join(", ")));
+        print_error(&format!("defib: rows of the journal in {journal} were not understood: {}", damaged.join(", ")));
     }
-    if typed.output == Output::Json {
+    if args.output == OutputFormat::Json {
         let renames = reader.renames()?;
-        let ours = |intent: &&IntentRow| {
+        let in_cluster = |intent: &&IntentRow| {
             cluster.is_none_or(|name| name == renames.current_name(&intent.cluster, intent.reserved_at_ms))
         };
-        let intents: Vec<_> = intents.rows.iter().rev().filter(ours).map(intent_json).collect();
-        return Ok(out_json(&json(&records.rows, &intents, reader.is_model())));
+        let intents: Vec<_> = intents.rows.iter().rev().filter(in_cluster).map(intent_json).collect();
+        return Ok(print_json(&history_json(&records.rows, &intents, reader.is_model())));
     }
     if reader.is_model() {
-        out(crate::api::SIMULATION_NOTICE);
+        print_line(crate::api::SIMULATION_NOTICE);
     }
-    print(&records.rows, config);
+    print_rows(&records.rows, config);
     let shown = records.rows.len() as u64;
     if total > shown + records.unreadable.count {
-        let actions = if typed.actions { "" } else { ", `--actions` only what defib did" };
-        error_line(&format!(
+        let actions = if args.actions { "" } else { ", `--actions` only what defib did" };
+        print_error(&format!(
             "defib: these are the newest {shown} of {total} lines; `--limit {total}` shows all{actions}"
         ));
     }
-    let blocks = reader.count(&RecordFilter { cluster, kinds: &[BLOCK], ..RecordFilter::default() })?;
-    if blocks > 0 && !typed.blocks && !typed.actions {
-        error_line("defib: blocked playbooks are hidden; `--blocks` shows them");
+    let blocker_rows = reader.count(&RecordFilter { cluster, kinds: &[BLOCKER_KIND], ..RecordFilter::default() })?;
+    if blocker_rows > 0 && !args.blocks && !args.actions {
+        print_error("defib: blocked playbooks are hidden; `--blocks` shows them");
     } else if total == 0 {
-        let what = if typed.actions { "no action" } else { "nothing" };
-        error_line(&match &typed.cluster {
-            Some(name) => format!("defib: {what} of {name} in the journal"),
-            None => format!("defib: the journal holds {what} yet"),
+        let subject = if args.actions { "no action" } else { "nothing" };
+        print_error(&match &args.cluster {
+            Some(name) => format!("defib: {subject} of {name} in the journal"),
+            None => format!("defib: the journal holds {subject} yet"),
         });
     }
-    Ok(Exit::Well)
+    Ok(CliExit::Success)
 }
 
-impl Typed {
-    /// The kinds of row to list (empty: all), and those to leave out.
-    fn kinds(&self) -> (Vec<&'static str>, Vec<&'static str>) {
-        let block = |listed: bool| listed.then_some(BLOCK);
+impl HistoryArgs {
+    /// Returns the row kinds to include (empty for all) and to exclude.
+    fn kind_filters(&self) -> (Vec<&'static str>, Vec<&'static str>) {
+        let blocker_kind = |listed: bool| listed.then_some(BLOCKER_KIND);
         match self.output {
-            _ if self.actions => (ACTIONS.into_iter().chain(block(self.blocks)).collect(), Vec::new()),
-            Output::Json => (Vec::new(), Vec::new()),
-            Output::Text => (Vec::new(), WITHOUT_LINE.into_iter().chain(block(!self.blocks)).collect()),
+            _ if self.actions => (ACTION_KINDS.into_iter().chain(blocker_kind(self.blocks)).collect(), Vec::new()),
+            OutputFormat::Json => (Vec::new(), Vec::new()),
+            OutputFormat::Text => (Vec::new(), HIDDEN_KINDS.into_iter().chain(blocker_kind(!self.blocks)).collect()),
         }
     }
 }
 
-fn print(rows: &[RecordRow], config: &Config) {
-    let terminal = std::io::stdout().is_terminal();
+fn print_rows(rows: &[RecordRow], config: &Config) {
+    let is_terminal = std::io::stdout().is_terminal();
     let mut day = String::new();
     for row in rows {
         let Some(line) = line::from_body(&row.body) else { continue };
         let at = wall_clock::format_date_time(row.at_ms);
         let (date, time) = at.split_once('T').unwrap_or((&at, ""));
         if date != day {
-            out(&format!("{date} (UTC)"));
+            print_line(&format!("{date} (UTC)"));
             date.clone_into(&mut day);
         }
         let cluster = if config.clusters.len() > 1 { format!("{} ", row.cluster) } else { String::new() };
         let line = format!("  {time} {cluster}{line}");
         // Lines are not wrapped in a pipe, so that a search finds whole lines.
-        if terminal { wrapped([line].into_iter()) } else { out(&line) }
+        if is_terminal { print_wrapped([line].into_iter()) } else { print_line(&line) }
     }
 }
 
-/// One whole row, so that people can check the sources of a report.
-fn one(seq: i64, output: Output, config: &Config) -> Exit {
+/// Prints one complete row, so that a report's citations can be verified.
+fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     let read = || {
         let reader = JournalReader::open(&config.journal_dir)?;
         Ok::<_, JournalError>((reader.record(seq)?, reader.is_model()))
     };
     let (page, model) = match read() {
         Ok(read) => read,
-        Err(error) => return unread(&error),
+        Err(error) => return report_journal_error(&error),
     };
     let Some(row) = page.rows.first() else {
         let journal = config.journal_dir.display();
-        error_line(&match page.unreadable.count {
+        print_error(&match page.unreadable.count {
             0 => format!("defib: the journal in {journal} has no row {seq}: `defib history` shows the newest"),
             _ => format!("defib: row {seq} of the journal in {journal} is damaged: `defib history` shows the others"),
         });
-        return Exit::Misuse;
+        return CliExit::UsageError;
     };
-    if output == Output::Json {
-        return out_json(&json(&page.rows, &[], model));
+    if output == OutputFormat::Json {
+        return print_json(&history_json(&page.rows, &[], model));
     }
     if model {
-        out(crate::api::SIMULATION_NOTICE);
+        print_line(crate::api::SIMULATION_NOTICE);
     }
     let line = line::from_body(&row.body).map_or_else(|| row.kind.clone(), |line| line.to_string());
-    out(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_date_time(row.at_ms), row.cluster));
-    out_json(&row.json)
+    print_line(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_date_time(row.at_ms), row.cluster));
+    print_json(&row.json)
 }
 
-fn json(records: &[RecordRow], intents: &[Value], model: bool) -> Value {
+fn history_json(records: &[RecordRow], intents: &[Value], model: bool) -> Value {
     serde_json::json!({ "version": crate::api::API_VERSION, "model": model, "records": records, "intents": intents })
 }
 

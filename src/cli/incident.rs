@@ -1,15 +1,14 @@
-//! Finds the incident that was asked for, and its rows of the journal: for `report` and `evidence`.
+//! Looks up an incident and its journal rows, for `report` and `evidence`.
 
-use super::{Exit, error_line, recorded_cluster, unread};
+use super::{CliExit, print_error, recorded_cluster, report_journal_error};
 use crate::config::Config;
 use crate::journal::{JournalReader, RecordRow, UnreadableRows};
 use crate::report::incidents::{self, IncidentEntry, IncidentRecords, MAX_ROWS};
 
-/// The greatest number of incidents in a list.
-const LISTED: usize = 8;
+const MAX_LISTED_INCIDENTS: usize = 8;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Which {
+pub(super) struct IncidentSelector {
     /// The incident, such as I-1 (default: the newest outage; without one, the newest incident)
     #[arg(value_name = "INCIDENT")]
     incident: Option<String>,
@@ -18,88 +17,105 @@ pub(super) struct Which {
     cluster: Option<String>,
 }
 
-/// What the journal has of an incident.
-pub(super) struct Found {
+/// An incident with its journal rows.
+pub(super) struct LoadedIncident {
     pub(super) cluster: String,
     /// The names that the cluster had during the incident.
     pub(super) stored_names: Vec<String>,
     pub(super) id: String,
     /// The time of its first row, Unix milliseconds.
     pub(super) opened_ms: i64,
-    /// The rows of its cluster and of the program itself, the oldest first: all rows from an hour before the incident
-    /// on, and only the findings from the time before that.
+    /// Rows of the cluster and of the daemon itself, oldest first: all rows from one hour before the incident, and only
+    /// findings before that.
     pub(super) rows: Vec<RecordRow>,
     /// The rows that could not be read.
     pub(super) damaged: UnreadableRows,
-    /// It happened to a model.
-    pub(super) model: bool,
+    /// Whether the journal comes from a simulated cluster.
+    pub(super) is_model: bool,
 }
 
-impl Which {
+impl IncidentSelector {
     /// Finds the incident and reads its rows. Reports an error if there is none, or more than one.
-    pub(super) fn find(&self, config: &Config) -> Result<Found, Exit> {
+    pub(super) fn load(&self, config: &Config) -> Result<LoadedIncident, CliExit> {
         let cluster = self.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose()?;
-        let reader = JournalReader::open(&config.journal_dir).map_err(|error| unread(&error))?;
-        let nodes = |name: &str| config.clusters.iter().find(|one| one.name == name).map(|one| one.nodes.len());
-        let (all, damaged) =
-            incidents::list_incidents(&reader, cluster.as_deref(), nodes).map_err(|error| unread(&error))?;
-        let one = self.choose(&all, &damaged, config)?;
-        let IncidentRecords { rows, damaged, truncated: cut } =
-            incidents::read_incident_records(&reader, one).map_err(|error| unread(&error))?;
-        if cut {
-            error_line(&format!(
+        let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
+        let node_count =
+            |name: &str| config.clusters.iter().find(|entry| entry.name == name).map(|entry| entry.nodes.len());
+        let (known, damaged) = incidents::list_incidents(&reader, cluster.as_deref(), node_count)
+            .map_err(|error| report_journal_error(&error))?;
+        let incident = self.select(&known, &damaged, config)?;
+        let IncidentRecords { rows, damaged, truncated } =
+            incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
+        if truncated {
+            print_error(&format!(
                 "defib: {} has more than {MAX_ROWS} rows in the journal; the oldest are left out",
-                one.id
+                incident.id
             ));
         }
-        let IncidentEntry { cluster, stored_names, id, first_ms, .. } = one.clone();
-        Ok(Found { cluster, stored_names, id, opened_ms: first_ms, rows, damaged, model: reader.is_model() })
+        let IncidentEntry { cluster, stored_names, id, first_ms, .. } = incident.clone();
+        Ok(LoadedIncident {
+            cluster,
+            stored_names,
+            id,
+            opened_ms: first_ms,
+            rows,
+            damaged,
+            is_model: reader.is_model(),
+        })
     }
 
-    /// The incident that the arguments name. `all` has the newest first.
-    fn choose<'a>(
+    /// Selects the incident that the arguments name. `known` is sorted newest first.
+    fn select<'a>(
         &self,
-        all: &'a [IncidentEntry],
+        known: &'a [IncidentEntry],
         damaged: &UnreadableRows,
         config: &Config,
-    ) -> Result<&'a IncidentEntry, Exit> {
+    ) -> Result<&'a IncidentEntry, CliExit> {
         let journal = config.journal_dir.display();
-        let lost = damaged.describe("record", "seq");
-        let lost = lost.map_or_else(String::new, |rows| format!("; damaged rows may have told of one: {rows}"));
-        let Some(newest) = all.iter().find(|one| one.outage).or(all.first()) else {
-            error_line(&format!(
-                "defib: the journal in {journal} has no incident{lost}; `defib history` shows what it has"
+        let damage_note = damaged.describe("record", "seq");
+        let damage_note =
+            damage_note.map_or_else(String::new, |rows| format!("; damaged rows may have told of one: {rows}"));
+        let Some(newest) = known.iter().find(|incident| incident.outage).or(known.first()) else {
+            print_error(&format!(
+                "defib: the journal in {journal} has no incident{damage_note}; `defib history` shows what it has"
             ));
-            return Err(Exit::CannotTell);
+            return Err(CliExit::Unknown);
         };
-        let several = all.iter().any(|one| one.cluster != newest.cluster);
-        let name =
-            |one: &IncidentEntry| if several { format!("{} of {}", one.id, one.cluster) } else { one.id.clone() };
-        let names = |of: &[IncidentEntry]| of.iter().take(LISTED).map(name).collect::<Vec<_>>().join(", ");
-        let Some(wanted) = &self.incident else {
-            let others: Vec<IncidentEntry> = all.iter().filter(|one| !std::ptr::eq(*one, newest)).cloned().collect();
+        let multi_cluster = known.iter().any(|incident| incident.cluster != newest.cluster);
+        let label = |incident: &IncidentEntry| {
+            if multi_cluster { format!("{} of {}", incident.id, incident.cluster) } else { incident.id.clone() }
+        };
+        let label_list = |incidents: &[IncidentEntry]| {
+            incidents.iter().take(MAX_LISTED_INCIDENTS).map(label).collect::<Vec<_>>().join(", ")
+        };
+        let Some(requested) = &self.incident else {
+            let others: Vec<IncidentEntry> =
+                known.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
             if !others.is_empty() {
-                let what = if newest.outage { "outage" } else { "incident" };
-                let (id, cluster, others) = (&newest.id, &newest.cluster, names(&others));
-                error_line(&format!("defib: {id} of {cluster} is the newest {what}; there are also {others}"));
+                let kind = if newest.outage { "outage" } else { "incident" };
+                let (id, cluster, others) = (&newest.id, &newest.cluster, label_list(&others));
+                print_error(&format!("defib: {id} of {cluster} is the newest {kind}; there are also {others}"));
             }
             return Ok(newest);
         };
-        let such: Vec<&IncidentEntry> = all.iter().filter(|one| one.id.eq_ignore_ascii_case(wanted)).collect();
-        match such.as_slice() {
-            &[one] => Ok(one),
+        let matching: Vec<&IncidentEntry> =
+            known.iter().filter(|incident| incident.id.eq_ignore_ascii_case(requested)).collect();
+        match matching.as_slice() {
+            &[incident] => Ok(incident),
             [] => {
-                let others = format!("the newest are {}", names(all));
-                error_line(&format!("defib: the journal in {journal} has no incident {wanted}; {others}{lost}"));
-                Err(Exit::Misuse)
-            }
-            several => {
-                let clusters: Vec<&str> = several.iter().map(|one| one.cluster.as_str()).collect();
-                let clusters = clusters.join(", ");
-                error_line(&format!(
-                    "defib: several clusters have an incident {wanted}; name one with --cluster: {clusters}"
+                let others = format!("the newest are {}", label_list(known));
+                print_error(&format!(
+                    "defib: the journal in {journal} has no incident {requested}; {others}{damage_note}"
                 ));
-                Err(Exit::Misuse)
+                Err(CliExit::UsageError)
+            }
+            ambiguous => {
+                let clusters: Vec<&str> = ambiguous.iter().map(|incident| incident.cluster.as_str()).collect();
+                let clusters = clusters.join(", ");
+                print_error(&format!(
+                    "defib: several clusters have an incident {requested}; name one with --cluster: {clusters}"
+                ));
+                Err(CliExit::UsageError)
             }
         }
     }

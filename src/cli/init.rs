@@ -1,14 +1,15 @@
-//! `defib init`: makes a working configuration from a talosconfig, with comments that say what could be added.
+//! `defib init`: generates a working configuration from a talosconfig, with comments on optional settings.
 //!
-//! The endpoints of a talosconfig are the control plane. Its `nodes` are only the machines that somebody looked at
-//! last. All endpoints are asked at the same time for the members of etcd, with the talosconfig's own credential, which
-//! needs only the right to read. These members are the control plane's nodes. If no endpoint answers within
-//! [`ASK_WITHIN`], the endpoints become the nodes; their names are guesses and marked as such. A single endpoint beside
-//! several `nodes` is only the way to them, so these are taken instead. Every machine that is left out is reported.
-//! Left out: how the file is written ([`text`]), and how the VIP is found ([`vip`]).
+//! A talosconfig's endpoints are the control plane; its `nodes` are only the most recently targeted machines. All
+//! endpoints are queried concurrently for the etcd members, using the talosconfig's credential (read access is enough).
+//! These members become the nodes. If no endpoint responds within [`DISCOVERY_TIMEOUT`], the endpoints become the
+//! nodes, with names that are marked as guesses. A single endpoint with several `nodes` is only a gateway, so the
+//! `nodes` are used instead. Every omitted machine is reported.
+//!
+//! See [`template`] for rendering the file and [`vip`] for VIP detection.
 
-mod context;
-mod text;
+mod kube_context;
+mod template;
 mod vip;
 
 use std::fs::OpenOptions;
@@ -23,14 +24,14 @@ use defib_engine::observation::EtcdMembers;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Exit, error_line, format_error_chain, out, runtime};
+use super::{CliExit, build_runtime, format_error_chain, print_error, print_line};
 use crate::client::credential::ConfigFileCredential;
 use crate::client::credential_cache::CredentialCache;
 use crate::client::talos::{self as machine, TalosEndpoint, read_summary};
 use crate::config::{self, KubeconfigUser, TalosCredential};
 use crate::yaml::YamlErrors;
-use context::Context;
-use text::{Api, Draft};
+use kube_context::SelectedKubeContext;
+use template::{ConfigDraft, KubeApiAccess};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -48,7 +49,7 @@ use text::{Api, Draft};
       - name: prod\n      \
         nodes: [{ name: cp1, address: 192.0.2.1 }]\n\n\
     Exit codes: 0 written, 2 misuse")]
-pub(super) struct Typed {
+pub(super) struct InitArgs {
     /// A talosconfig, as `talosctl` writes it; else the one in TALOSCONFIG, else ~/.talos/config
     #[arg(long, value_name = "FILE")]
     talosconfig: Option<PathBuf>,
@@ -63,7 +64,7 @@ pub(super) struct Typed {
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Where the configuration is written; `-` prints it
-    #[arg(short, long, value_name = "FILE", default_value = super::CONFIG)]
+    #[arg(short, long, value_name = "FILE", default_value = super::DEFAULT_CONFIG)]
     output: PathBuf,
     /// Write over a file that is there
     #[arg(long)]
@@ -73,294 +74,312 @@ pub(super) struct Typed {
     offline: bool,
 }
 
-/// The JSON Schema beside the configuration, with which editors complete and check it.
-const SCHEMA: &str = "defib.schema.json";
-/// The greatest number of nodes in a configuration.
-const NODES_MAX: usize = 9;
-/// The time for all endpoints together to name the control plane.
-const ASK_WITHIN: Duration = Duration::from_secs(3);
+/// The JSON Schema written next to the configuration, for editor completion and validation.
+const SCHEMA_FILE: &str = "defib.schema.json";
+const MAX_NODES: usize = 9;
+/// Shared by all endpoint queries.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A node of the control plane.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Found {
+struct DiscoveredNode {
     name: String,
     address: IpAddr,
 }
 
-/// What is known of the control plane.
 #[derive(Debug)]
-struct Plane {
-    nodes: Vec<Found>,
-    /// The port of Talos on the nodes.
-    port: u16,
-    /// The endpoint that named them; none: no endpoint answered, and their names are guesses.
-    told_by: Option<SocketAddr>,
-    /// The machines that the talosconfig names, and that may be missing among the nodes.
-    left_out: Vec<String>,
+struct DiscoveredControlPlane {
+    nodes: Vec<DiscoveredNode>,
+    talos_port: u16,
+    /// The endpoint that listed the nodes. `None` if no endpoint responded and the names are guesses.
+    reported_by: Option<SocketAddr>,
+    /// Machines that the talosconfig names and that may be missing from `nodes`.
+    omitted: Vec<String>,
 }
 
-impl Plane {
-    /// Leaves out the nodes for which a configuration has no room.
-    fn within_limit(mut self) -> Plane {
-        let more = self.nodes.split_off(self.nodes.len().min(NODES_MAX));
-        self.left_out.extend(more.iter().map(|node| node.address.to_string()));
+impl DiscoveredControlPlane {
+    /// Omits the nodes beyond [`MAX_NODES`].
+    fn truncate_to_limit(mut self) -> DiscoveredControlPlane {
+        let excess = self.nodes.split_off(self.nodes.len().min(MAX_NODES));
+        self.omitted.extend(excess.iter().map(|node| node.address.to_string()));
         self
     }
 }
 
-pub(super) fn main(typed: &Typed) -> Exit {
-    match draft(typed) {
-        Ok(draft) => write(typed, &draft),
-        Err(why) => {
-            error_line(&format!("defib: {why}"));
-            Exit::Misuse
+pub(super) fn main(args: &InitArgs) -> CliExit {
+    match build_draft(args) {
+        Ok(draft) => write_config(args, &draft),
+        Err(reason) => {
+            print_error(&format!("defib: {reason}"));
+            CliExit::UsageError
         }
     }
 }
 
-/// A file in the user's home.
-fn home(file: &str) -> Option<PathBuf> {
+/// Resolves a path relative to the user's home directory.
+fn home_path(file: &str) -> Option<PathBuf> {
     std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| Path::new(&home).join(file))
 }
 
 /// The talosconfig that `talosctl` would read.
-fn usual_talosconfig() -> Result<PathBuf, String> {
-    let named = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
-    let file = named.or_else(|| home(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
+fn default_talosconfig() -> Result<PathBuf, String> {
+    let from_env = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
+    let file = from_env.or_else(|| home_path(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
     let file = file.ok_or(
         "no talosconfig: TALOSCONFIG is not set, and there is no ~/.talos/config. Name one with --talosconfig FILE. \
          Without Talos, see: defib help init",
     )?;
-    error_line(&format!("defib: the talosconfig is {}", file.display()));
+    print_error(&format!("defib: the talosconfig is {}", file.display()));
     Ok(file)
 }
 
-fn draft(typed: &Typed) -> Result<Draft, String> {
-    let talosconfig = typed.talosconfig.clone().map_or_else(usual_talosconfig, Ok)?;
-    let outline = read_summary(&talosconfig, typed.context.as_deref()).map_err(|error| format_error_chain(&error))?;
-    let named = if typed.endpoints.is_empty() { &outline.endpoints } else { &typed.endpoints };
-    let nodes = if typed.endpoints.is_empty() { outline.nodes.as_slice() } else { &[] };
-    if named.is_empty() {
+fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
+    let talosconfig = args.talosconfig.clone().map_or_else(default_talosconfig, Ok)?;
+    let outline = read_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;
+    let endpoints = if args.endpoints.is_empty() { &outline.endpoints } else { &args.endpoints };
+    let nodes = if args.endpoints.is_empty() { outline.nodes.as_slice() } else { &[] };
+    if endpoints.is_empty() {
         return Err(format!(
             "the context {} names no endpoint: name a control-plane node with --endpoint ADDRESS",
             outline.context
         ));
     }
-    let runtime = runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
+    let runtime = build_runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
     let talos = TalosCredential { talosconfig, context: Some(outline.context.clone()) };
-    let kubeconfig = typed.kubeconfig.as_deref().map(|file| (file, context::read(file, &outline.context)));
+    let kubeconfig = args.kubeconfig.as_deref().map(|file| (file, kube_context::read_context(file, &outline.context)));
     let server = match &kubeconfig {
-        Some((_, context)) => context.as_ref().ok().and_then(Context::direct_server),
-        None => context::usual(&outline.context).and_then(|context| context.direct_server()),
+        Some((_, context)) => context.as_ref().ok().and_then(SelectedKubeContext::direct_server),
+        None => kube_context::from_default_kubeconfigs(&outline.context).and_then(|context| context.direct_server()),
     };
-    let found = runtime.block_on(async {
-        let plane = plane(named, nodes, &talos, typed.offline).await?.within_limit();
-        Ok::<_, String>((vip::find(server.as_ref(), &plane, &talos, typed.offline).await, plane))
+    let discovered = runtime.block_on(async {
+        let plane = discover_control_plane(endpoints, nodes, &talos, args.offline).await?.truncate_to_limit();
+        Ok::<_, String>((vip::detect_vip(server.as_ref(), &plane, &talos, args.offline).await, plane))
     });
-    // A thread may still wait for an answer about a name.
+    // A thread may still be blocked in a DNS lookup.
     runtime.shutdown_background();
-    let (vip, plane) = found?;
-    vip.iter().for_each(|vip| error_line(&format!("defib: the VIP is {}: {}", vip.address, vip.because)));
-    if !plane.left_out.is_empty() {
-        let names = plane.left_out.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
-        error_line(&format!("defib: left out: {names}. Add each control-plane node under `nodes`, with its address"));
+    let (vip, plane) = discovered?;
+    vip.iter().for_each(|vip| print_error(&format!("defib: the VIP is {}: {}", vip.address, vip.reason)));
+    if !plane.omitted.is_empty() {
+        let names = plane.omitted.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
+        print_error(&format!("defib: left out: {names}. Add each control-plane node under `nodes`, with its address"));
     }
-    let api = kubeconfig.map(|(file, context)| api(file, context)).transpose();
-    let api = api.unwrap_or_else(|why| {
-        error_line(&format!("defib: the API servers are left out: {why}"));
+    let api = kubeconfig.map(|(file, context)| api_access(file, context)).transpose();
+    let api = api.unwrap_or_else(|reason| {
+        print_error(&format!("defib: the API servers are left out: {reason}"));
         None
     });
-    // The only context is not written: its name contains the role, and a talosconfig for another role may replace the
-    // file. Of several contexts, talosctl may make another one the current one.
-    let named = typed.context.clone().or_else(|| (!outline.is_only_context).then(|| outline.context.clone()));
-    let talos = TalosCredential { context: named, ..talos };
-    Ok(Draft { cluster: outline.context, talos, plane, vip, api, folder: folder(&typed.output) })
+    // Do not pin a sole context: its name contains the role, and a talosconfig for another role may replace the file.
+    // Pin one of several, because talosctl may change the current context.
+    let context_name = args.context.clone().or_else(|| (!outline.is_only_context).then(|| outline.context.clone()));
+    let talos = TalosCredential { context: context_name, ..talos };
+    Ok(ConfigDraft {
+        cluster: outline.context,
+        talos,
+        control_plane: plane,
+        vip,
+        api,
+        config_dir: output_dir(&args.output),
+    })
 }
 
-/// The control plane as the `endpoints` name it, or a guess from the talosconfig.
-async fn plane(
+/// Discovers the control plane through `endpoints`, or guesses it from the talosconfig.
+async fn discover_control_plane(
     endpoints: &[String],
     nodes: &[String],
     talos: &TalosCredential,
     offline: bool,
-) -> Result<Plane, String> {
-    let until = Instant::now() + ASK_WITHIN;
-    let ((asked, unknown), (others, unknown_nodes)) =
-        tokio::join!(addresses(endpoints, offline, until), addresses(nodes, offline, until));
-    if !offline && !asked.is_empty() {
-        match ask(&asked, talos, until).await {
+) -> Result<DiscoveredControlPlane, String> {
+    let deadline = Instant::now() + DISCOVERY_TIMEOUT;
+    let ((endpoint_addrs, unresolved), (node_addrs, unresolved_nodes)) =
+        tokio::join!(resolve_endpoints(endpoints, offline, deadline), resolve_endpoints(nodes, offline, deadline));
+    if !offline && !endpoint_addrs.is_empty() {
+        match query_members(&endpoint_addrs, talos, deadline).await {
             Ok(plane) => return Ok(plane),
-            Err(why) => error_line(&format!("defib: the nodes' names are guesses: {why}")),
+            Err(reason) => print_error(&format!("defib: the nodes' names are guesses: {reason}")),
         }
     }
-    if endpoints.len() == 1 && nodes.len() > 1 && !others.is_empty() {
-        error_line(
+    if endpoints.len() == 1 && nodes.len() > 1 && !node_addrs.is_empty() {
+        print_error(
             "defib: the talosconfig has one endpoint, so its `nodes` are written: remove the workers among them",
         );
-        return Ok(guessed(&others, unknown_nodes));
+        return Ok(guess_control_plane(&node_addrs, unresolved_nodes));
     }
-    if asked.is_empty() {
-        let names = unknown.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
+    if endpoint_addrs.is_empty() {
+        let names = unresolved.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
         return Err(format!("no address is known for {names}: name a control-plane node with --endpoint ADDRESS"));
     }
-    let others = others.iter().map(SocketAddr::ip).filter(|other| !asked.iter().any(|one| one.ip() == *other));
-    let unknown_nodes: Vec<String> = unknown_nodes.into_iter().filter(|name| !unknown.contains(name)).collect();
-    Ok(guessed(&asked, unknown.into_iter().chain(unknown_nodes).chain(others.map(|ip| ip.to_string())).collect()))
+    let extra_ips =
+        node_addrs.iter().map(SocketAddr::ip).filter(|ip| !endpoint_addrs.iter().any(|endpoint| endpoint.ip() == *ip));
+    let unresolved_nodes: Vec<String> =
+        unresolved_nodes.into_iter().filter(|name| !unresolved.contains(name)).collect();
+    Ok(guess_control_plane(
+        &endpoint_addrs,
+        unresolved.into_iter().chain(unresolved_nodes).chain(extra_ips.map(|ip| ip.to_string())).collect(),
+    ))
 }
 
-/// The absolute path of the file's folder; empty if the configuration is printed.
-fn folder(output: &Path) -> PathBuf {
-    let whole = (output != Path::new("-")).then(|| std::path::absolute(output).ok()).flatten();
-    whole.and_then(|whole| whole.parent().map(Path::to_owned)).unwrap_or_default()
+/// Returns the absolute directory of the output file, or an empty path for stdout.
+fn output_dir(output: &Path) -> PathBuf {
+    let absolute = (output != Path::new("-")).then(|| std::path::absolute(output).ok()).flatten();
+    absolute.and_then(|absolute| absolute.parent().map(Path::to_owned)).unwrap_or_default()
 }
 
-/// The addresses of the endpoints, each once, and the names without a known address.
-async fn addresses(endpoints: &[String], offline: bool, until: Instant) -> (Vec<SocketAddr>, Vec<String>) {
-    let (mut addresses, mut unknown) = (Vec::new(), Vec::new());
+/// Returns the deduplicated endpoint addresses and the names that could not be resolved.
+async fn resolve_endpoints(endpoints: &[String], offline: bool, deadline: Instant) -> (Vec<SocketAddr>, Vec<String>) {
+    let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
     for text in endpoints {
         let Some(endpoint) = TalosEndpoint::parse(text) else {
-            unknown.push(text.clone());
+            unresolved.push(text.clone());
             continue;
         };
-        let found: Vec<SocketAddr> = match endpoint.address() {
+        let resolved: Vec<SocketAddr> = match endpoint.address() {
             Some(address) => vec![SocketAddr::new(address, endpoint.port)],
             None if offline => Vec::new(),
             None => {
                 let lookup = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port));
-                timeout_at(until, lookup).await.ok().and_then(Result::ok).map(Iterator::collect).unwrap_or_default()
+                timeout_at(deadline, lookup).await.ok().and_then(Result::ok).map(Iterator::collect).unwrap_or_default()
             }
         };
-        if found.is_empty() {
-            unknown.push(endpoint.host.clone());
+        if resolved.is_empty() {
+            unresolved.push(endpoint.host.clone());
         }
-        for address in found {
+        for address in resolved {
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
         }
     }
-    (addresses, unknown)
+    (addresses, unresolved)
 }
 
-/// The control plane from the first endpoint that answers, or the reason why there is no answer.
-async fn ask(addresses: &[SocketAddr], talos: &TalosCredential, until: Instant) -> Result<Plane, String> {
+/// Returns the control plane from the first endpoint that responds, or every endpoint's error.
+async fn query_members(
+    addresses: &[SocketAddr],
+    talos: &TalosCredential,
+    deadline: Instant,
+) -> Result<DiscoveredControlPlane, String> {
     let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
-    let mut asking = JoinSet::new();
+    let mut queries = JoinSet::new();
     for &address in addresses {
         let machine = machine::TalosClient::new(Arc::clone(&credential), address);
-        let left = until.saturating_duration_since(Instant::now());
-        asking.spawn(async move { (address, timeout_at(until, machine.etcd_members(left)).await) });
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        queries.spawn(async move { (address, timeout_at(deadline, machine.etcd_members(remaining)).await) });
     }
-    let mut why = Vec::new();
-    while let Some(answer) = asking.join_next().await {
-        match answer {
-            Ok((address, Ok(Ok(list)))) => match members(&list) {
+    let mut errors = Vec::new();
+    while let Some(result) = queries.join_next().await {
+        match result {
+            Ok((address, Ok(Ok(list)))) => match nodes_from_members(&list) {
                 Some(nodes) => {
                     // A forwarded port is only valid at the address that forwards it.
-                    let own = nodes.iter().any(|node| node.address == address.ip());
-                    let port = if own { address.port() } else { machine::TALOS_API_PORT };
-                    return Ok(Plane { nodes, port, told_by: Some(address), left_out: Vec::new() });
+                    let is_member = nodes.iter().any(|node| node.address == address.ip());
+                    let port = if is_member { address.port() } else { machine::TALOS_API_PORT };
+                    return Ok(DiscoveredControlPlane {
+                        nodes,
+                        talos_port: port,
+                        reported_by: Some(address),
+                        omitted: Vec::new(),
+                    });
                 }
-                None => why.push(format!("{address} names members without addresses")),
+                None => errors.push(format!("{address} names members without addresses")),
             },
-            Ok((address, Ok(Err(trouble)))) => why.push(format!("{address}: {trouble}")),
-            Ok((address, Err(_))) => why.push(format!("{address}: no answer within {} s", ASK_WITHIN.as_secs())),
+            Ok((address, Ok(Err(error)))) => errors.push(format!("{address}: {error}")),
+            Ok((address, Err(_))) => {
+                errors.push(format!("{address}: no answer within {} s", DISCOVERY_TIMEOUT.as_secs()))
+            }
             Err(_) => {}
         }
     }
-    why.sort();
-    Err(why.join("; "))
+    errors.sort();
+    Err(errors.join("; "))
 }
 
-/// The nodes of etcd's members, each at its peer address; none if a member has no name or no address.
-fn members(list: &EtcdMembers) -> Option<Vec<Found>> {
-    let address = |url: &String| {
+/// Converts etcd members to nodes at their peer addresses. `None` if a member has no name or address.
+fn nodes_from_members(list: &EtcdMembers) -> Option<Vec<DiscoveredNode>> {
+    let parse_host = |url: &String| {
         let host = url.split_once("://")?.1.rsplit_once(':')?.0;
         host.trim_matches(['[', ']']).parse::<IpAddr>().ok().map(|address| address.to_canonical())
     };
-    let found = list.members.iter().map(|member| {
-        let address = member.peer_urls.iter().chain(&member.client_urls).find_map(address)?;
-        (!member.name.is_empty()).then(|| Found { name: member.name.clone(), address })
+    let nodes = list.members.iter().map(|member| {
+        let address = member.peer_urls.iter().chain(&member.client_urls).find_map(parse_host)?;
+        (!member.name.is_empty()).then(|| DiscoveredNode { name: member.name.clone(), address })
     });
-    let mut found = found.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty())?;
-    found.sort_by(|a, b| a.name.cmp(&b.name));
-    Some(found)
+    let mut nodes = nodes.collect::<Option<Vec<_>>>().filter(|nodes| !nodes.is_empty())?;
+    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    Some(nodes)
 }
 
-/// These addresses as nodes, with invented names.
-fn guessed(addresses: &[SocketAddr], left_out: Vec<String>) -> Plane {
-    let mut nodes: Vec<Found> = Vec::new();
+/// Builds a control plane from addresses, with generated node names.
+fn guess_control_plane(addresses: &[SocketAddr], omitted: Vec<String>) -> DiscoveredControlPlane {
+    let mut nodes: Vec<DiscoveredNode> = Vec::new();
     for address in addresses {
         if !nodes.iter().any(|known| known.address == address.ip()) {
-            nodes.push(Found { name: format!("cp{}", nodes.len() + 1), address: address.ip() });
+            nodes.push(DiscoveredNode { name: format!("cp{}", nodes.len() + 1), address: address.ip() });
         }
     }
     let port = addresses.first().map_or(machine::TALOS_API_PORT, SocketAddr::port);
-    if let Some(other) = addresses.iter().find(|address| address.port() != port) {
-        error_line(&format!(
-            "defib: the endpoints have different ports, and a cluster has one: {port} is written, and {other} is not asked there"
+    if let Some(mismatch) = addresses.iter().find(|address| address.port() != port) {
+        print_error(&format!(
+            "defib: the endpoints have different ports, and a cluster has one: {port} is written, and {mismatch} is not asked there"
         ));
     }
-    Plane { nodes, port, told_by: None, left_out }
+    DiscoveredControlPlane { nodes, talos_port: port, reported_by: None, omitted }
 }
 
-/// The user and server of a kubeconfig's context, or the reason why defib cannot use it.
-fn api(file: &Path, context: Result<Context, YamlErrors>) -> Result<Api, String> {
-    let Context { name, server, .. } =
+/// Returns the user and server of a kubeconfig context, or the reason why defib cannot use it.
+fn api_access(file: &Path, context: Result<SelectedKubeContext, YamlErrors>) -> Result<KubeApiAccess, String> {
+    let SelectedKubeContext { name, server, .. } =
         context.map_err(|problems| format_error_chain(&crate::client::credential::CredentialError::from(problems)))?;
     let user = KubeconfigUser { kubeconfig: file.to_owned(), context: Some(name) };
     match ConfigFileCredential::from_kubeconfig(&user).errors().first() {
         Some(fault) => Err(format_error_chain(fault)),
-        None => Ok(Api { user, server: server.ok().flatten() }),
+        None => Ok(KubeApiAccess { user, server: server.ok().flatten() }),
     }
 }
 
-fn write(typed: &Typed, draft: &Draft) -> Exit {
-    let text = draft.text();
-    if typed.output == Path::new("-") {
-        out(text.trim_end());
-        return Exit::Well;
+fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
+    let text = draft.render();
+    if args.output == Path::new("-") {
+        print_line(text.trim_end());
+        return CliExit::Success;
     }
-    let (output, schema) = (typed.output.display(), typed.output.with_file_name(SCHEMA));
-    let text = format!("# yaml-language-server: $schema={SCHEMA}\n{text}");
-    match put(&typed.output, &text, typed.force) {
+    let (output, schema) = (args.output.display(), args.output.with_file_name(SCHEMA_FILE));
+    let text = format!("# yaml-language-server: $schema={SCHEMA_FILE}\n{text}");
+    match write_atomically(&args.output, &text, args.force) {
         Ok(()) => {
-            let names = if draft.plane.told_by.is_some() { "" } else { "correct the nodes' names, then: " };
-            out(&format!("wrote {output}; {names}defib check --config {output}"));
+            let hint = if draft.control_plane.reported_by.is_some() { "" } else { "correct the nodes' names, then: " };
+            print_line(&format!("wrote {output}; {hint}defib check --config {output}"));
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            error_line(&format!("defib: {output} is there already; name another with --output, or say --force"));
-            return Exit::Misuse;
+            print_error(&format!("defib: {output} is there already; name another with --output, or say --force"));
+            return CliExit::UsageError;
         }
         Err(error) => {
-            error_line(&format!("defib: cannot write {output}: {error}"));
-            return Exit::Misuse;
+            print_error(&format!("defib: cannot write {output}: {error}"));
+            return CliExit::UsageError;
         }
     }
-    // An existing schema is replaced: the program generates it, and people do not edit it.
-    if let Err(error) = put(&schema, &format!("{:#}\n", config::config_schema()), true) {
-        error_line(&format!("defib: editors do without {}: {error}", schema.display()));
+    // An existing schema is always replaced: it is generated and never edited.
+    if let Err(error) = write_atomically(&schema, &format!("{:#}\n", config::config_schema()), true) {
+        print_error(&format!("defib: editors do without {}: {error}", schema.display()));
     }
-    Exit::Well
+    CliExit::Success
 }
 
-/// Writes a whole file or nothing. If the disk is full, no half file is left, and an old file is kept.
-fn put(file: &Path, text: &str, over: bool) -> std::io::Result<()> {
-    // The file contains no secret, and the daemon may run as another user. So everybody may read it, and only its owner
-    // may write.
-    let write = |place: &Path| {
-        let mut open = OpenOptions::new().write(true).create_new(true).mode(0o644).open(place)?;
-        let wrote = open.write_all(text.as_bytes()).and_then(|()| open.sync_all());
-        wrote.inspect_err(|_| drop(std::fs::remove_file(place)))
+/// Writes the whole file or nothing. On a full disk no partial file remains, and an existing file is preserved.
+fn write_atomically(file: &Path, text: &str, overwrite: bool) -> std::io::Result<()> {
+    // Mode 0644: the file contains no secret, and the daemon may run as another user.
+    let write = |path: &Path| {
+        let mut handle = OpenOptions::new().write(true).create_new(true).mode(0o644).open(path)?;
+        let result = handle.write_all(text.as_bytes()).and_then(|()| handle.sync_all());
+        result.inspect_err(|_| drop(std::fs::remove_file(path)))
     };
     match file.symlink_metadata() {
-        Ok(found) if over && found.is_file() => {
-            let beside = file.with_file_name(format!(".defib-init-{}", std::process::id()));
-            write(&beside)?;
-            std::fs::rename(&beside, file).inspect_err(|_| drop(std::fs::remove_file(&beside)))
+        Ok(metadata) if overwrite && metadata.is_file() => {
+            let temp_path = file.with_file_name(format!(".defib-init-{}", std::process::id()));
+            write(&temp_path)?;
+            std::fs::rename(&temp_path, file).inspect_err(|_| drop(std::fs::remove_file(&temp_path)))
         }
-        // A link or a terminal is written to, not replaced.
-        Ok(_) if over => OpenOptions::new().write(true).truncate(true).open(file)?.write_all(text.as_bytes()),
+        // A symlink or a terminal is written to, not replaced.
+        Ok(_) if overwrite => OpenOptions::new().write(true).truncate(true).open(file)?.write_all(text.as_bytes()),
         _ => write(file),
     }
 }
@@ -372,30 +391,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_nodes_and_one_that_never_started_is_none() {
+    fn converts_members_to_nodes_unless_one_never_started() {
         let member = |name: &str, url: &str| EtcdMember {
             name: name.to_owned(),
             peer_urls: vec![url.to_owned()],
             ..EtcdMember::default()
         };
-        let of = |members: &[EtcdMember]| {
-            super::members(&EtcdMembers { members: members.to_vec(), ..EtcdMembers::default() })
+        let to_nodes = |members: &[EtcdMember]| {
+            super::nodes_from_members(&EtcdMembers { members: members.to_vec(), ..EtcdMembers::default() })
         };
         let (cp2, cp1) = (member("cp2", "https://192.0.2.2:2380"), member("cp1", "https://[2001:db8::1]:2380"));
-        let found = of(&[cp2.clone(), cp1.clone()]).unwrap();
-        let said: Vec<_> = found.iter().map(|one| format!("{} {}", one.name, one.address)).collect();
-        assert_eq!(said, ["cp1 2001:db8::1", "cp2 192.0.2.2"]);
-        assert_eq!(of(&[cp2, member("", "https://192.0.2.3:2380")]), None);
-        assert_eq!(of(&[]), None);
+        let nodes = to_nodes(&[cp2.clone(), cp1.clone()]).unwrap();
+        let summaries: Vec<_> = nodes.iter().map(|node| format!("{} {}", node.name, node.address)).collect();
+        assert_eq!(summaries, ["cp1 2001:db8::1", "cp2 192.0.2.2"]);
+        assert_eq!(to_nodes(&[cp2, member("", "https://192.0.2.3:2380")]), None);
+        assert_eq!(to_nodes(&[]), None);
     }
 
     #[tokio::test]
-    async fn a_name_is_written_as_its_address_unless_nobody_may_be_asked() {
+    async fn resolves_host_names_unless_offline() {
         let endpoints = ["localhost", "127.0.0.1", "127.0.0.1:50000"].map(str::to_owned);
-        let until = Instant::now() + ASK_WITHIN;
-        let (found, unknown) = addresses(&endpoints, false, until).await;
-        assert!(found.contains(&"127.0.0.1:50000".parse().unwrap()) && unknown.is_empty(), "{found:?}");
-        let (found, unknown) = addresses(&endpoints, true, until).await;
-        assert_eq!((found.len(), unknown), (1, vec!["localhost".to_owned()]));
+        let deadline = Instant::now() + DISCOVERY_TIMEOUT;
+        let (resolved, unresolved) = resolve_endpoints(&endpoints, false, deadline).await;
+        assert!(resolved.contains(&"127.0.0.1:50000".parse().unwrap()) && unresolved.is_empty(), "{resolved:?}");
+        let (resolved, unresolved) = resolve_endpoints(&endpoints, true, deadline).await;
+        assert_eq!((resolved.len(), unresolved), (1, vec!["localhost".to_owned()]));
     }
 }

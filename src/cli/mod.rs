@@ -15,13 +15,13 @@ mod incident;
 mod init;
 mod logs;
 mod notify;
+mod output;
 mod playbook;
 mod recover;
 mod rehearse;
 mod replay;
 mod report;
 mod run;
-mod said;
 mod snapshot;
 mod status;
 mod top;
@@ -38,18 +38,17 @@ use crate::playbook as playbooks;
 use crate::report::{COLUMNS, wrap};
 use crate::sanitize::{SingleLineWriter, format_error_chain};
 use crate::yaml::{YamlErrors, suggest_or_list};
-pub use exit::Exit;
-use said::{error_line, out, sentence, show};
-pub use status::status_screen;
+pub use exit::CliExit;
+use output::{print_error, print_line, print_sentence, print_styled};
+pub use status::render_status;
 
-/// The default configuration.
-const CONFIG: &str = "defib.yaml";
-/// The service's configuration. It is read if the current folder has none.
-const INSTALLED: &str = "/etc/defib/defib.yaml";
-/// The environment variable that may name another one.
-const CONFIG_VARIABLE: &str = "DEFIB_CONFIG";
+const DEFAULT_CONFIG: &str = "defib.yaml";
+/// The service's configuration, used if the current directory has none.
+const SYSTEM_CONFIG: &str = "/etc/defib/defib.yaml";
+/// The environment variable that names a configuration file.
+const CONFIG_ENV_VAR: &str = "DEFIB_CONFIG";
 /// Reading the configuration and its files takes milliseconds. After this time a message says what is being read.
-const READ_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Watches Kubernetes control planes from outside, names the cause of an outage, and gets the API back.
 #[derive(Debug, Parser)]
@@ -74,30 +73,30 @@ const READ_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
         5  degraded\n\
         With several clusters the most serious code counts, in the order 2, 1, 3, 4, 5, 0."
 )]
-struct Typed {
+struct CliArgs {
     /// The configuration; else the one in DEFIB_CONFIG, else ./defib.yaml, else /etc/defib/defib.yaml
     #[arg(short, long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
 
     /// When to use colour; auto: on a terminal, as NO_COLOR and CLICOLOR_FORCE allow
     #[arg(long, global = true, value_name = "WHEN", value_enum, default_value_t)]
-    color: said::Colour,
+    color: output::ColorChoice,
 
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<CliCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum CliCommand {
     /// Look at every cluster once: what is wrong, and why
     ///
     /// It changes nothing, on the clusters or here, needs no daemon, and takes at most about 5 seconds. If Proxmox
     /// refuses a token, it takes some seconds more.
-    Check(check::Typed),
+    Check(check::CheckArgs),
     /// Look at every cluster once: what to improve on a quiet day, with the exact change
     ///
     /// It changes nothing, like `check`.
-    Audit(audit::Typed),
+    Audit(audit::AuditArgs),
     /// Watch the clusters, keep a journal, and act where the configuration allows it
     ///
     /// SIGTERM and Ctrl-C stop it within 2 seconds. If Talos restarts a service for defib at that moment, defib waits
@@ -122,70 +121,70 @@ enum Command {
     ///
     /// The daemon does it where one runs; otherwise this process does. Without a terminal it cannot ask: say --yes or
     /// --dry-run.
-    Recover(recover::Typed),
+    Recover(recover::RecoverArgs),
     /// Explain why defib acts or waits: every cause, and what each playbook waits for
-    Explain(explain::Typed),
+    Explain(explain::ExplainArgs),
     /// Stop defib from starting anything by itself for a while
-    Pause(command::Pause),
+    Pause(command::PauseArgs),
     /// End a pause
-    Resume(command::Resume),
+    Resume(command::ResumeArgs),
     /// Print a link to the dashboard with which a browser may also act
-    Dashboard(command::Dashboard),
+    Dashboard(command::DashboardArgs),
     /// Load the changed configuration into the running daemon
     ///
     /// defib takes the whole file, or shows every mistake with its line and goes on as it was. Limits, pauses, stops
     /// and the ages of findings stay. `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` need a
     /// restart.
-    Reload(command::Reload),
+    Reload(command::ReloadArgs),
     /// Let defib act again after it stopped itself (`explain` shows why), or after its journal was lost
-    Ack(command::Ack),
+    Ack(command::AckArgs),
     /// Start a repair that defib proposed in mode ask
-    Approve(command::Approve),
+    Approve(command::ApproveArgs),
     /// Show an outage on one screen, as the daemon sees it
-    Status(status::Typed),
+    Status(status::StatusArgs),
     /// Show the live screen: cause, steps, nodes and figures
     ///
     /// It asks the daemon once a second, never a cluster, and changes nothing. 80 columns and 24 rows are enough; a
     /// larger terminal also gets graphs and events.
-    Top(top::Typed),
+    Top(top::TopArgs),
     /// Show what was found, decided and done, from the journal
-    History(history::Typed),
+    History(history::HistoryArgs),
     /// Write a report of an incident, for people who were not there: what happened, why, and what is left to do
     ///
     /// It is Markdown, and every sentence names the rows of the journal that it rests on. It needs no daemon, and
     /// changes nothing.
-    Report(report::Typed),
+    Report(report::ReportArgs),
     /// Show which logs and recordings were kept of an incident
-    Evidence(evidence::Typed),
+    Evidence(evidence::EvidenceArgs),
     /// Show the log lines that a machine has sent to defib, and when the last one came
     ///
     /// It needs `logs` in the configuration, and no daemon. Anybody on the network can send a line.
-    Logs(logs::Typed),
+    Logs(logs::LogsArgs),
     /// List, show and check playbooks
-    Playbook(playbook::Typed),
+    Playbook(playbook::PlaybookArgs),
     /// Check a configuration, or print its schema
-    Config(config::Typed),
+    Config(config::ConfigArgs),
     /// Try whether notifications arrive
-    Notify(notify::Typed),
+    Notify(notify::NotifyArgs),
     /// Write a first configuration from a talosconfig
-    Init(init::Typed),
+    Init(init::InitArgs),
     /// Make credentials for defib: client certificates, and tokens for Proxmox
-    Credentials(credentials::Typed),
+    Credentials(credentials::CredentialsArgs),
     /// Save a snapshot of a cluster's etcd to a file, checked against its own hash
     ///
     /// It changes nothing on the cluster, asks one member, needs no daemon and no quorum. The file is whole or absent.
-    Snapshot(snapshot::Typed),
+    Snapshot(snapshot::SnapshotArgs),
     /// Play an outage on a modelled cluster: no cluster, no root, ten seconds
     ///
     /// It reaches no cluster, and says on every screen that it is a model. With --notify it reads from defib.yaml who
     /// gets messages, and nothing else.
-    Rehearse(rehearse::Typed),
+    Rehearse(rehearse::RehearseArgs),
     /// Play a recorded outage again with other playbooks or limits: what would defib do differently?
     ///
     /// `defib run` keeps one for each incident, in the folder `recordings` beside the journal. It reads no
     /// configuration and reaches nobody. It ends at the first action that differs: from there the recorded answers no
     /// longer fit.
-    Replay(replay::Typed),
+    Replay(replay::ReplayArgs),
     /// Print the completions for a shell
     Completions {
         /// Which shell.
@@ -195,7 +194,7 @@ enum Command {
 
 /// The format of the output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-enum Output {
+enum OutputFormat {
     /// For people.
     #[default]
     Text,
@@ -205,315 +204,319 @@ enum Output {
 
 /// Runs the command in the arguments. If the output cannot be written, the result is an error.
 #[must_use]
-pub fn main() -> Exit {
-    let matches = help::grouped(Typed::command()).try_get_matches();
-    let typed = match matches.and_then(|matches| Typed::from_arg_matches(&matches)) {
-        Ok(typed) => typed,
+pub fn main() -> CliExit {
+    let matches = help::with_grouped_help(CliArgs::command()).try_get_matches();
+    let cli = match matches.and_then(|matches| CliArgs::from_arg_matches(&matches)) {
+        Ok(cli) => cli,
         Err(error) => {
-            // Help and version are no mistakes. clap writes each to the right stream.
-            said::wrote(error.print());
-            return if error.use_stderr() { Exit::Misuse } else { said::all(Exit::Well) };
+            // Help and version are not errors. clap writes each to the right stream.
+            output::record_write_result(error.print());
+            return if error.use_stderr() { CliExit::UsageError } else { output::final_exit_code(CliExit::Success) };
         }
     };
-    // A daemon goes on if nobody reads its output any more: its records are in the journal.
-    let daemon = matches!(typed.command, Some(Command::Run));
-    let exit = command(typed);
-    if daemon { exit } else { said::all(exit) }
+    // The daemon keeps running if its stdout is closed: its records are in the journal.
+    let daemon = matches!(cli.command, Some(CliCommand::Run));
+    let exit = dispatch(cli);
+    if daemon { exit } else { output::final_exit_code(exit) }
 }
 
-fn command(typed: Typed) -> Exit {
-    let Typed { config, color, command } = typed;
-    said::choose(color);
-    let file = &config.or_else(named).unwrap_or_else(unnamed);
-    let Some(command) = command else { return help::first(file) };
+fn dispatch(cli: CliArgs) -> CliExit {
+    let CliArgs { config, color, command } = cli;
+    output::init_color(color);
+    let file = &config.or_else(config_from_env).unwrap_or_else(default_config_path);
+    let Some(command) = command else { return help::print_getting_started(file) };
     match command {
-        Command::Completions { shell } => help::completions(Typed::command(), shell),
-        Command::Check(typed_check) => told(file, |config, playbooks| check::main(&typed_check, config, playbooks)),
-        Command::Audit(typed_audit) => told(file, |config, playbooks| audit::main(&typed_audit, config, playbooks)),
-        Command::Config(typed_config) => config::main(&typed_config, file),
-        Command::Reload(typed_reload) => {
-            let exit = told(file, |config, _| command::reload(&typed_reload, &config));
-            if exit == Exit::Misuse {
-                error_line("defib: nothing was loaded; a daemon that runs goes on as it was");
+        CliCommand::Completions { shell } => help::print_completions(CliArgs::command(), shell),
+        CliCommand::Check(args) => with_checked_config(file, |config, playbooks| check::main(&args, config, playbooks)),
+        CliCommand::Audit(args) => with_checked_config(file, |config, playbooks| audit::main(&args, config, playbooks)),
+        CliCommand::Config(args) => config::main(&args, file),
+        CliCommand::Reload(args) => {
+            let exit = with_checked_config(file, |config, _| command::reload(&args, &config));
+            if exit == CliExit::UsageError {
+                print_error("defib: nothing was loaded; a daemon that runs goes on as it was");
             }
             exit
         }
-        Command::Playbook(typed_playbook) => playbook::main(&typed_playbook, file),
-        Command::Init(typed_init) => init::main(&typed_init),
-        Command::Credentials(typed_credentials) => credentials::main(&typed_credentials, file),
-        Command::Rehearse(typed_rehearse) => rehearse::main(&typed_rehearse, file),
-        Command::Replay(typed_replay) => replay::main(&typed_replay),
-        Command::Run => with(file, run::main),
-        Command::Recover(typed_recover) => {
-            told(file, |config, playbooks| recover::main(typed_recover, config, playbooks))
+        CliCommand::Playbook(args) => playbook::main(&args, file),
+        CliCommand::Init(args) => init::main(&args),
+        CliCommand::Credentials(args) => credentials::main(&args, file),
+        CliCommand::Rehearse(args) => rehearse::main(&args, file),
+        CliCommand::Replay(args) => replay::main(&args),
+        CliCommand::Run => with_config(file, run::main),
+        CliCommand::Recover(args) => {
+            with_checked_config(file, |config, playbooks| recover::main(args, config, playbooks))
         }
-        Command::Snapshot(typed_snapshot) => told(file, |config, _| snapshot::main(&typed_snapshot, &config)),
-        Command::Explain(typed_explain) => {
-            beside(file, |config, playbooks| explain::main(&typed_explain, config, playbooks))
+        CliCommand::Snapshot(args) => with_checked_config(file, |config, _| snapshot::main(&args, &config)),
+        CliCommand::Explain(args) => {
+            with_lenient_config(file, |config, playbooks| explain::main(&args, config, playbooks))
         }
-        Command::Dashboard(typed_dashboard) => beside(file, |config, _| command::dashboard(&typed_dashboard, &config)),
-        Command::Pause(typed_pause) => beside(file, |config, _| command::pause(typed_pause, &config)),
-        Command::Resume(typed_resume) => beside(file, |config, _| command::resume(typed_resume, &config)),
-        Command::Approve(typed_approve) => beside(file, |config, _| command::approve(typed_approve, &config)),
-        Command::Ack(typed_ack) => beside(file, |config, _| command::ack(typed_ack, &config)),
-        Command::Status(typed_status) => beside(file, |config, _| status::main(&typed_status, &config)),
-        Command::Top(typed_top) => beside(file, |config, _| top::main(&typed_top, &config)),
-        Command::Notify(typed_notify) => with(file, |config, _| notify::main(&typed_notify, &config)),
-        Command::Report(typed_report) => {
-            beside(file, |config, playbooks| report::main(&typed_report, &config, &playbooks))
+        CliCommand::Dashboard(args) => with_lenient_config(file, |config, _| command::dashboard(&args, &config)),
+        CliCommand::Pause(args) => with_lenient_config(file, |config, _| command::pause(args, &config)),
+        CliCommand::Resume(args) => with_lenient_config(file, |config, _| command::resume(args, &config)),
+        CliCommand::Approve(args) => with_lenient_config(file, |config, _| command::approve(args, &config)),
+        CliCommand::Ack(args) => with_lenient_config(file, |config, _| command::ack(args, &config)),
+        CliCommand::Status(args) => with_lenient_config(file, |config, _| status::main(&args, &config)),
+        CliCommand::Top(args) => with_lenient_config(file, |config, _| top::main(&args, &config)),
+        CliCommand::Notify(args) => with_config(file, |config, _| notify::main(&args, &config)),
+        CliCommand::Report(args) => {
+            with_lenient_config(file, |config, playbooks| report::main(&args, &config, &playbooks))
         }
-        Command::Evidence(typed_evidence) => beside(file, |config, _| evidence::main(&typed_evidence, &config)),
-        Command::Logs(typed_logs) => beside(file, |config, _| logs::main(&typed_logs, &config)),
-        Command::History(typed_history) => beside(file, |config, _| history::main(&typed_history, &config)),
+        CliCommand::Evidence(args) => with_lenient_config(file, |config, _| evidence::main(&args, &config)),
+        CliCommand::Logs(args) => with_lenient_config(file, |config, _| logs::main(&args, &config)),
+        CliCommand::History(args) => with_lenient_config(file, |config, _| history::main(&args, &config)),
     }
 }
 
 /// The configuration that the environment variable names.
-fn named() -> Option<PathBuf> {
-    std::env::var_os(CONFIG_VARIABLE).filter(|file| !file.is_empty()).map(PathBuf::from)
+fn config_from_env() -> Option<PathBuf> {
+    std::env::var_os(CONFIG_ENV_VAR).filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
-/// The configuration to use if none is named. A file that this user may not see counts as existing, so that the error
+/// Returns the configuration path to use if none is given. An inaccessible file counts as existing, so that the error
 /// says why it cannot be read.
-fn unnamed() -> PathBuf {
-    let is_there = |file: &&str| !matches!(Path::new(file).try_exists(), Ok(false));
-    [CONFIG, INSTALLED].into_iter().find(is_there).unwrap_or(CONFIG).into()
+fn default_config_path() -> PathBuf {
+    let exists = |file: &&str| !matches!(Path::new(file).try_exists(), Ok(false));
+    [DEFAULT_CONFIG, SYSTEM_CONFIG].into_iter().find(exists).unwrap_or(DEFAULT_CONFIG).into()
 }
 
 /// Runs a command with the configuration and the playbooks, or shows everything that is wrong with them.
-fn with(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> Exit) -> Exit {
-    match read(file) {
+fn with_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+    match load_config(file) {
         Ok((config, playbooks)) => command(config, playbooks),
-        Err(problems) => refused(file, &problems),
+        Err(problems) => report_config_problems(file, &problems),
     }
 }
 
-/// For commands to a daemon, and commands that read its records. They also work while the file has mistakes: the
-/// running daemon still uses the valid configuration that it read before, and people must be able to pause it.
-fn beside(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> Exit) -> Exit {
-    let problems = match read(file) {
+/// Like [`with_config`], but tolerates an invalid file. For commands that talk to the daemon or read its journal: the
+/// running daemon still uses the valid configuration that it read before, and operators must be able to pause it.
+fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+    let problems = match load_config(file) {
         Ok((config, playbooks)) => return command(config, playbooks),
         Err(problems) => problems,
     };
     let shipped = || playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, None).ok();
     let Some((config, playbooks)) = load_config_lenient(file).and_then(|config| Some((config, shipped()?))) else {
-        return refused(file, &problems);
+        return report_config_problems(file, &problems);
     };
-    let file = quoted(file);
-    error_line(&format!(
+    let file = shell_quote(file);
+    print_error(&format!(
         "defib: {file} has mistakes. A daemon that runs goes on with what it read before. To see the mistakes: \
          defib --config {file} config check"
     ));
     command(config, playbooks)
 }
 
-fn read(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
-    let reads = watched(file);
-    let read = compose::read(file, |folder| playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, folder));
-    drop(reads);
-    read
+fn load_config(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
+    let watchdog = warn_if_slow(file);
+    let result = compose::load_config(file, |dir| playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, dir));
+    drop(watchdog);
+    result
 }
 
-/// Shows everything that is wrong. If there is no configuration at all, it also says how to get one.
-fn refused(file: &Path, problems: &YamlErrors) -> Exit {
-    let hint = if file == Path::new(CONFIG) && !file.exists() {
+/// Prints all problems. If there is no configuration at all, also says how to get one.
+fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
+    let hint = if file == Path::new(DEFAULT_CONFIG) && !file.exists() {
         format!(
-            "; there is no {INSTALLED} either. If defib runs on another host, type this there. Else name a file with --config FILE or {CONFIG_VARIABLE}, or write one: defib init --help"
+            "; there is no {SYSTEM_CONFIG} either. If defib runs on another host, type this there. Else name a file with --config FILE or {CONFIG_ENV_VAR}, or write one: defib init --help"
         )
     } else {
         String::new()
     };
-    error_line(&format!("{problems}{hint}"));
-    Exit::Misuse
+    print_error(&format!("{problems}{hint}"));
+    CliExit::UsageError
 }
 
-/// Prints which file is being read if that takes long, until the result is dropped. A disk that hangs reports no error.
-fn watched(file: &Path) -> std::sync::mpsc::Sender<()> {
-    let (reads, ended) = std::sync::mpsc::channel();
+/// Prints which file is being read if that takes long, unless the returned sender is dropped first. A hung disk reports
+/// no error.
+fn warn_if_slow(file: &Path) -> std::sync::mpsc::Sender<()> {
+    let (watchdog, done) = std::sync::mpsc::channel();
     let file = file.to_owned();
     std::thread::spawn(move || {
-        if ended.recv_timeout(READ_WITHIN) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
-            error_line(&format!(
+        if done.recv_timeout(SLOW_READ_THRESHOLD) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+            print_error(&format!(
                 "defib: still reading {} and the files that it names: does their disk answer?",
                 file.display()
             ));
         }
     });
-    reads
+    watchdog
 }
 
-/// The same for commands that contact the clusters. It also reports faults in the files that the configuration names.
-/// The command still runs with the rest.
-fn told(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> Exit) -> Exit {
-    with(file, |config, playbooks| {
-        let reads = watched(file);
-        credentials::tell(&config);
-        drop(reads);
-        let warnings = compose::warnings(&config, &playbooks);
+/// Like [`with_config`], for commands that contact the clusters. Also warns about problems in the files that the
+/// configuration names, but still runs the command.
+fn with_checked_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+    with_config(file, |config, playbooks| {
+        let watchdog = warn_if_slow(file);
+        credentials::report_credential_faults(&config);
+        drop(watchdog);
+        let warnings = compose::config_warnings(&config, &playbooks);
         // The configuration of a rehearsal is generated, so the reader cannot correct it.
-        if !warnings.is_empty() && !is_model(&config) {
-            warnings.iter().for_each(|text| error_line(&format!("defib: {text}")));
+        if !warnings.is_empty() && !is_rehearsal(&config) {
+            warnings.iter().for_each(|text| print_error(&format!("defib: {text}")));
         }
         command(config, playbooks)
     })
 }
 
 /// Prints the lines of a screen. Continuation lines are indented.
-fn wrapped(lines: impl Iterator<Item = String>) {
+fn print_wrapped(lines: impl Iterator<Item = String>) {
     for line in lines {
         let indent = line.len() - line.trim_start().len() + 4;
-        wrap(&line, indent, COLUMNS).iter().for_each(|line| show(line));
+        wrap(&line, indent, COLUMNS).iter().for_each(|line| print_styled(line));
     }
 }
 
-/// How to call this program again with the same configuration.
-fn again(config: &Config) -> String {
-    if config.file == unnamed() { "defib".to_owned() } else { format!("defib --config {}", quoted(&config.file)) }
+/// Returns the command line that invokes defib with the same configuration.
+fn self_invocation(config: &Config) -> String {
+    if config.file == default_config_path() {
+        "defib".to_owned()
+    } else {
+        format!("defib --config {}", shell_quote(&config.file))
+    }
 }
 
-/// Reads a duration from the command line.
-fn duration(text: &str) -> Result<std::time::Duration, String> {
+fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     humantime::parse_duration(text).map_err(|_| "it is not a duration such as 30s, 30m or 2h".to_owned())
 }
 
-/// A path, quoted for a shell.
-fn quoted(path: &Path) -> String {
+fn shell_quote(path: &Path) -> String {
     let path = path.display().to_string();
-    let plain = |letter: char| letter.is_alphanumeric() || "/._-+:@%,=".contains(letter);
-    if !path.is_empty() && path.chars().all(plain) { path } else { format!("'{}'", path.replace('\'', "'\\''")) }
+    let is_safe = |ch: char| ch.is_alphanumeric() || "/._-+:@%,=".contains(ch);
+    if !path.is_empty() && path.chars().all(is_safe) { path } else { format!("'{}'", path.replace('\'', "'\\''")) }
 }
 
-/// Reports an unknown cluster, with the clusters that the configuration has.
-fn known(name: &str, config: &Config) -> Result<(), Exit> {
+/// Fails with the list of configured clusters if `name` is not among them.
+fn require_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
     let names: Vec<_> = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
     if names.contains(&name) {
         return Ok(());
     }
-    error_line(&format!(
+    print_error(&format!(
         "defib: no cluster {name} in {}; {}",
         config.file.display(),
         suggest_or_list(name, &names, "it has")
     ));
-    Err(Exit::Misuse)
+    Err(CliExit::UsageError)
 }
 
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
-fn recorded_cluster(name: &str, config: &Config) -> Result<String, Exit> {
+fn recorded_cluster(name: &str, config: &Config) -> Result<String, CliExit> {
     let recorded = || {
         let reader = JournalReader::open(&config.journal_dir).ok()?;
         let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
         if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
     };
     let is_former = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
-    is_former.then(recorded).flatten().map_or_else(|| known(name, config).map(|()| name.to_owned()), Ok)
+    is_former.then(recorded).flatten().map_or_else(|| require_cluster(name, config).map(|()| name.to_owned()), Ok)
 }
 
 /// Whether the journal belongs to a rehearsal.
-fn is_model(config: &Config) -> bool {
+fn is_rehearsal(config: &Config) -> bool {
     JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_model())
 }
 
-/// Refuses a configuration whose journal belongs to a rehearsal. Its addresses are invented, and an answer from one of
-/// them would be mistaken for the model's.
-fn real(config: &Config) -> Result<(), Exit> {
-    if !is_model(config) {
+/// Rejects a configuration whose journal belongs to a rehearsal. Its addresses are fictitious, and a response from one
+/// of them would be mistaken for the simulation's.
+fn reject_rehearsal(config: &Config) -> Result<(), CliExit> {
+    if !is_rehearsal(config) {
         return Ok(());
     }
     let (file, journal) = (config.file.display(), config.journal_dir.display());
-    error_line(&format!(
+    print_error(&format!(
         "defib: MODEL: this command is for real clusters, so nothing is done. A rehearsal belongs to\n\
          {journal}\n\
          While it runs:  defib --config {file} status\n\
          Afterwards:     defib --config {file} history\n\
          To keep it up:  defib rehearse STORY --keep"
     ));
-    Err(Exit::Misuse)
+    Err(CliExit::UsageError)
 }
 
 /// The named cluster, or the only one.
-fn the_one<'a>(named: Option<&str>, config: &'a Config) -> Result<&'a ClusterConfig, Exit> {
-    match (named, config.clusters.as_slice()) {
+fn select_cluster<'a>(requested: Option<&str>, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
+    match (requested, config.clusters.as_slice()) {
         (Some(name), clusters) => {
-            known(name, config)?;
-            clusters.iter().find(|one| one.name == name).ok_or(Exit::Misuse)
+            require_cluster(name, config)?;
+            clusters.iter().find(|cluster| cluster.name == name).ok_or(CliExit::UsageError)
         }
         (None, [only]) => Ok(only),
         (None, several) => {
             let names: Vec<_> = several.iter().map(|cluster| cluster.name.as_str()).collect();
-            error_line(&format!("defib: which cluster? name one with --cluster: {}", names.join(", ")));
-            Err(Exit::Misuse)
+            print_error(&format!("defib: which cluster? name one with --cluster: {}", names.join(", ")));
+            Err(CliExit::UsageError)
         }
     }
 }
 
-/// Reports an unknown node, with the nodes that the cluster has.
-fn known_node(name: &str, cluster: &ClusterConfig) -> Result<(), Exit> {
+/// Fails with the list of the cluster's nodes if `name` is not among them.
+fn require_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
     let names: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
     if names.contains(&name) {
         return Ok(());
     }
-    error_line(&format!("defib: no node {name} in {}; {}", cluster.name, suggest_or_list(name, &names, "it has")));
-    Err(Exit::Misuse)
+    print_error(&format!("defib: no node {name} in {}; {}", cluster.name, suggest_or_list(name, &names, "it has")));
+    Err(CliExit::UsageError)
 }
 
 /// Reports a journal that cannot be read. A missing journal is no misuse: its state is unknown.
-fn unread(error: &JournalError) -> Exit {
+fn report_journal_error(error: &JournalError) -> CliExit {
     match error {
         JournalError::Missing(_) => {
-            error_line(&format!("defib: {error}; has defib run ever started with this configuration?"));
-            Exit::CannotTell
+            print_error(&format!("defib: {error}; has defib run ever started with this configuration?"));
+            CliExit::Unknown
         }
         JournalError::Lost { .. } => {
-            complain(error);
-            Exit::CannotTell
+            print_error_chain(error);
+            CliExit::Unknown
         }
         _ => {
-            complain(error);
-            Exit::Misuse
+            print_error_chain(error);
+            CliExit::UsageError
         }
     }
 }
 
-/// Starts the program's own log on stderr. The filter is DEFIB_LOG, or `usual`.
-fn log(usual: &str) {
-    let wanted = std::env::var("DEFIB_LOG").unwrap_or_default();
-    let filter = tracing_subscriber::EnvFilter::try_new(if wanted.is_empty() { usual } else { &wanted });
+/// Starts logging to stderr. The filter is `DEFIB_LOG`, or else `default_filter`.
+fn init_logging(default_filter: &str) {
+    let directives = std::env::var("DEFIB_LOG").unwrap_or_default();
+    let filter =
+        tracing_subscriber::EnvFilter::try_new(if directives.is_empty() { default_filter } else { &directives });
     let filter = filter.unwrap_or_else(|error| {
-        error_line(&format!(
-            "defib: DEFIB_LOG {wanted:?}: {error}; the default counts. It may be warn, info or defib=debug"
+        print_error(&format!(
+            "defib: DEFIB_LOG {directives:?}: {error}; the default counts. It may be warn, info or defib=debug"
         ));
-        tracing_subscriber::EnvFilter::new(usual)
+        tracing_subscriber::EnvFilter::new(default_filter)
     });
     let subscriber =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| SingleLineWriter(std::io::stderr())).finish();
     if let Err(error) = tracing::subscriber::set_global_default(subscriber) {
-        complain(&error);
+        print_error_chain(&error);
     }
 }
 
-/// An event loop on one thread.
-fn runtime() -> Result<tokio::runtime::Runtime, Exit> {
+/// Builds a single-threaded Tokio runtime.
+fn build_runtime() -> Result<tokio::runtime::Runtime, CliExit> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-        complain(&error);
-        Exit::CannotTell
+        print_error_chain(&error);
+        CliExit::Unknown
     })
 }
 
 /// Prints an error with all its causes, each once.
-fn complain(error: &dyn std::error::Error) {
-    error_line(&format!("defib: {}", format_error_chain(error)));
+fn print_error_chain(error: &dyn std::error::Error) {
+    print_error(&format!("defib: {}", format_error_chain(error)));
 }
 
-/// JSON for programs, indented.
-fn out_json(value: &impl serde::Serialize) -> Exit {
+/// Prints `value` as indented JSON.
+fn print_json(value: &impl serde::Serialize) -> CliExit {
     match serde_json::to_string_pretty(value) {
         Ok(text) => {
-            out(&text);
-            Exit::Well
+            print_line(&text);
+            CliExit::Success
         }
         Err(error) => {
-            complain(&error);
-            Exit::Misuse
+            print_error_chain(&error);
+            CliExit::UsageError
         }
     }
 }
@@ -523,8 +526,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_typed_as_a_shell_takes_it() {
-        assert_eq!(quoted(Path::new("/etc/defib/prod.yaml")), "/etc/defib/prod.yaml");
-        assert_eq!(quoted(Path::new("my lab's.yaml")), r"'my lab'\''s.yaml'");
+    fn quotes_paths_for_the_shell() {
+        assert_eq!(shell_quote(Path::new("/etc/defib/prod.yaml")), "/etc/defib/prod.yaml");
+        assert_eq!(shell_quote(Path::new("my lab's.yaml")), r"'my lab'\''s.yaml'");
     }
 }

@@ -1,11 +1,11 @@
-//! `defib notify test`: sends one message to every target that the configuration names, and shows each answer.
+//! `defib notify test`: sends a test message to every configured receiver and prints each response.
 
 use clap::Subcommand;
 
-use super::{Exit, error_line, runtime, sentence};
+use super::{CliExit, build_runtime, print_error, print_sentence};
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::faults;
+use crate::file_checks;
 use crate::journal::{NoticeBody, NoticeEvent};
 use crate::notify::{ResponseError, SendError, acknowledge, send_notification};
 use crate::sanitize::escape_invisible;
@@ -15,30 +15,30 @@ use crate::sanitize::escape_invisible;
     defib notify test\n  \
     sudo -u defib env CREDENTIALS_DIRECTORY=/run/credentials/defib.service defib notify test\n\n\
     Exit codes: 0 everybody took it, 2 misuse, or nobody is named, 4 somebody did not take it")]
-pub(super) struct Typed {
+pub(super) struct NotifyArgs {
     #[command(subcommand)]
-    what: What,
+    what: NotifySubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum NotifySubcommand {
     /// Send one test message to every receiver under `notify:`, and show what each answered
     Test,
 }
 
-pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
-    let What::Test = typed.what;
+pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
+    let NotifySubcommand::Test = args.what;
     if config.receivers.is_empty() {
-        error_line(&format!("defib: {} names nobody under `notify:`", config.file.display()));
-        return Exit::Misuse;
+        print_error(&format!("defib: {} names nobody under `notify:`", config.file.display()));
+        return CliExit::UsageError;
     }
-    match runtime() {
-        Ok(runtime) => runtime.block_on(test(config)),
+    match build_runtime() {
+        Ok(runtime) => runtime.block_on(send_test_messages(config)),
         Err(exit) => exit,
     }
 }
 
-async fn test(config: &Config) -> Exit {
+async fn send_test_messages(config: &Config) -> CliExit {
     let now = Clock::start().now().wall;
     let notice = NoticeBody {
         key: format!("test/{}", now.0),
@@ -51,30 +51,34 @@ async fn test(config: &Config) -> Exit {
         text: "This is a test of defib's notifications. You need to do nothing.".to_owned(),
         ..NoticeBody::default()
     };
-    let mut exit = Exit::Well;
-    for to in &config.receivers {
-        let name = format!("{} ({})", to.name, to.kind.name());
-        for warning in faults::receiver_warnings(config, to) {
-            error_line(&warning.to_string());
+    let mut exit = CliExit::Success;
+    for receiver in &config.receivers {
+        let name = format!("{} ({})", receiver.name, receiver.kind.name());
+        for warning in file_checks::receiver_warnings(config, receiver) {
+            print_error(&warning.to_string());
         }
-        let sent = send_notification(to, &notice, now).await;
-        if let Some(doubt) = sent.as_ref().ok().and_then(|said| ResponseError::tolerated(to.kind, said)) {
-            error_line(&format!("defib: warning: {name}: {doubt}"));
+        let sent = send_notification(receiver, &notice, now).await;
+        if let Some(warning) = sent.as_ref().ok().and_then(|response| ResponseError::tolerated(receiver.kind, response))
+        {
+            print_error(&format!("defib: warning: {name}: {warning}"));
         }
         match sent {
-            Ok(said) if said.is_empty() => sentence(&format!("✓ {name} took it")),
-            Ok(said) => sentence(&format!("✓ {name} took it, and says: {}", escape_invisible(&said))),
+            Ok(response) if response.is_empty() => print_sentence(&format!("✓ {name} took it")),
+            Ok(response) => print_sentence(&format!("✓ {name} took it, and says: {}", escape_invisible(&response))),
             Err(error) => {
-                sentence(&format!("✗ {name} did not take it: {}", why(&error)));
-                exit = Exit::CannotTell;
+                print_sentence(&format!("✗ {name} did not take it: {}", describe_error(&error)));
+                exit = CliExit::Unknown;
             }
         }
-        if to.seen_url_file.is_some() {
-            match acknowledge::test_ack_topic(to).await {
-                Ok(()) => sentence(&format!("✓ {name}: defib can read the topic of `seen-url-file`")),
+        if receiver.seen_url_file.is_some() {
+            match acknowledge::test_ack_topic(receiver).await {
+                Ok(()) => print_sentence(&format!("✓ {name}: defib can read the topic of `seen-url-file`")),
                 Err(error) => {
-                    sentence(&format!("✗ {name}: defib cannot read the topic of `seen-url-file`: {}", why(&error)));
-                    exit = Exit::CannotTell;
+                    print_sentence(&format!(
+                        "✗ {name}: defib cannot read the topic of `seen-url-file`: {}",
+                        describe_error(&error)
+                    ));
+                    exit = CliExit::Unknown;
                 }
             }
         }
@@ -82,7 +86,7 @@ async fn test(config: &Config) -> Exit {
     exit
 }
 
-fn why(error: &SendError) -> String {
+fn describe_error(error: &SendError) -> String {
     if error.response_body().is_empty() {
         error.to_string()
     } else {

@@ -8,7 +8,7 @@ use defib_engine::proof::PlaybookProof;
 use defib_engine::time::HumanDuration;
 use serde_json::{Value, json};
 
-use super::{CONFIG, Exit, Output, error_line, out, out_json};
+use super::{CliExit, DEFAULT_CONFIG, OutputFormat, print_error, print_json, print_line};
 use crate::compose;
 use crate::config::{self, ClusterConfig, Config};
 use crate::playbook::{self, BUILTIN_PLAYBOOKS, PlaybookSource};
@@ -22,18 +22,18 @@ use crate::yaml::{YamlErrors, suggest_or_list};
     defib playbook lint mine/\n  \
     defib playbook schema > playbook.schema.json\n\n\
     Exit codes: 0 done, or nothing is wrong; 2 misuse, or something is wrong")]
-pub(super) struct Typed {
+pub(super) struct PlaybookArgs {
     #[command(subcommand)]
-    what: What,
+    what: PlaybookSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum PlaybookSubcommand {
     /// List every playbook: what calls for it, what it does, and where it is allowed
     List {
         /// How it is written.
         #[arg(short, long, value_enum, default_value_t)]
-        output: Output,
+        output: OutputFormat,
     },
     /// Print a playbook as it was written, with its reasons
     Show {
@@ -51,90 +51,97 @@ enum What {
     Schema,
 }
 
-pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
-    let done = match &typed.what {
-        What::Schema => return out_json(&playbook::playbook_schema()),
-        What::Lint { files } => lint(files, config),
-        What::List { output } => loaded(config).map(|(config, sheets)| list(*output, config.as_ref(), &sheets)),
-        What::Show { name } => loaded(config).map(|(_, sheets)| show(name, &sheets)),
+pub(super) fn main(args: &PlaybookArgs, config: &Path) -> CliExit {
+    let result = match &args.what {
+        PlaybookSubcommand::Schema => return print_json(&playbook::playbook_schema()),
+        PlaybookSubcommand::Lint { files } => lint(files, config),
+        PlaybookSubcommand::List { output } => {
+            load_config_and_playbooks(config).map(|(config, sheets)| list_playbooks(*output, config.as_ref(), &sheets))
+        }
+        PlaybookSubcommand::Show { name } => {
+            load_config_and_playbooks(config).map(|(_, sheets)| show_playbook(name, &sheets))
+        }
     };
-    done.unwrap_or_else(|problems| {
-        error_line(&problems.to_string());
-        Exit::Misuse
+    result.unwrap_or_else(|problems| {
+        print_error(&problems.to_string());
+        CliExit::UsageError
     })
 }
 
-/// The configuration; none if there is no file. Then only the shipped playbooks exist.
-fn configuration(file: &Path) -> Result<Option<Config>, YamlErrors> {
-    if file == Path::new(CONFIG) && !file.exists() { Ok(None) } else { config::load_config(file).map(Some) }
+/// Reads the configuration. `None` if the default file is absent; then only the built-in playbooks exist.
+fn read_optional_config(file: &Path) -> Result<Option<Config>, YamlErrors> {
+    if file == Path::new(DEFAULT_CONFIG) && !file.exists() { Ok(None) } else { config::load_config(file).map(Some) }
 }
 
-fn loaded(file: &Path) -> Result<(Option<Config>, Vec<PlaybookSource>), YamlErrors> {
-    let config = configuration(file)?;
-    let folder = config.as_ref().and_then(|config| config.playbooks_dir.as_deref());
-    let sheets = sheets(folder.as_slice())?;
-    Ok((config, sheets))
+fn load_config_and_playbooks(file: &Path) -> Result<(Option<Config>, Vec<PlaybookSource>), YamlErrors> {
+    let config = read_optional_config(file)?;
+    let dir = config.as_ref().and_then(|config| config.playbooks_dir.as_deref());
+    let sources = load_sources(dir.as_slice())?;
+    Ok((config, sources))
 }
 
-/// The shipped playbooks and those in these files and folders. It reports what is not read there.
-fn sheets(places: &[&Path]) -> Result<Vec<PlaybookSource>, YamlErrors> {
-    places
+/// Loads the built-in playbooks and those at `paths`. Warns about skipped files.
+fn load_sources(paths: &[&Path]) -> Result<Vec<PlaybookSource>, YamlErrors> {
+    paths
         .iter()
-        .filter_map(|place| playbook::skipped_files_warning(place))
-        .for_each(|text| error_line(&format!("defib: {text}")));
-    playbook::load_sources(BUILTIN_PLAYBOOKS, places)
+        .filter_map(|path| playbook::skipped_files_warning(path))
+        .for_each(|text| print_error(&format!("defib: {text}")));
+    playbook::load_sources(BUILTIN_PLAYBOOKS, paths)
 }
 
-fn lint(files: &[PathBuf], file: &Path) -> Result<Exit, YamlErrors> {
-    let mut places: Vec<PathBuf> = files.to_vec();
+fn lint(files: &[PathBuf], file: &Path) -> Result<CliExit, YamlErrors> {
+    let mut paths: Vec<PathBuf> = files.to_vec();
     if files.is_empty() {
-        places.extend(configuration(file)?.and_then(|config| config.playbooks_dir));
+        paths.extend(read_optional_config(file)?.and_then(|config| config.playbooks_dir));
     }
-    let places: Vec<&Path> = places.iter().map(PathBuf::as_path).collect();
-    let sheets = sheets(&places)?;
-    let own = sheets.iter().filter(|sheet| !sheet.is_builtin()).count();
-    let all = playbooks(&sheets);
-    let warnings = all.iter().filter_map(playbook::deprecation_warning).chain(compose::stepping_back(&all));
-    warnings.for_each(|text| error_line(&format!("defib: {text}")));
-    out(&format!("nothing is wrong: {own} own playbooks, {} shipped ones", sheets.len() - own));
-    Ok(Exit::Well)
+    let paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
+    let sources = load_sources(&paths)?;
+    let custom = sources.iter().filter(|source| !source.is_builtin()).count();
+    let playbooks = to_playbooks(&sources);
+    let warnings =
+        playbooks.iter().filter_map(playbook::deprecation_warning).chain(compose::superseded_warnings(&playbooks));
+    warnings.for_each(|text| print_error(&format!("defib: {text}")));
+    print_line(&format!("nothing is wrong: {custom} own playbooks, {} shipped ones", sources.len() - custom));
+    Ok(CliExit::Success)
 }
 
-fn playbooks(sheets: &[PlaybookSource]) -> Vec<Playbook> {
-    sheets.iter().map(|sheet| sheet.playbook.clone()).collect()
+fn to_playbooks(sources: &[PlaybookSource]) -> Vec<Playbook> {
+    sources.iter().map(|source| source.playbook.clone()).collect()
 }
 
-fn show(name: &str, sheets: &[PlaybookSource]) -> Exit {
-    let Some(sheet) = sheets.iter().find(|sheet| sheet.playbook.name == name) else {
-        let names: Vec<&str> = sheets.iter().map(|sheet| sheet.playbook.name.as_str()).collect();
-        error_line(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
-        return Exit::Misuse;
+fn show_playbook(name: &str, sources: &[PlaybookSource]) -> CliExit {
+    let Some(source) = sources.iter().find(|source| source.playbook.name == name) else {
+        let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).collect();
+        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        return CliExit::UsageError;
     };
-    // It is a comment, so that the output is a valid playbook.
-    let changed = match sheet.playbook.proof {
+    // Printed as a YAML comment, so that the output is a valid playbook.
+    let copy_note = match source.playbook.proof {
         PlaybookProof::LabTested { .. } => "; a changed copy of it is unproven",
         _ => "",
     };
-    let proof = format!("Proof: {}{changed}.", sheet.playbook.proof);
-    wrap(&proof, 0, COLUMNS - 2).iter().for_each(|line| out(&format!("# {line}")));
-    out("#");
-    out(sheet.playbook.source.trim_end());
-    Exit::Well
+    let proof = format!("Proof: {}{copy_note}.", source.playbook.proof);
+    wrap(&proof, 0, COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
+    print_line("#");
+    print_line(source.playbook.source.trim_end());
+    CliExit::Success
 }
 
-fn list(output: Output, config: Option<&Config>, sheets: &[PlaybookSource]) -> Exit {
-    let all = playbooks(sheets);
-    let armed = |playbook: &Playbook| -> Vec<&str> {
+fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[PlaybookSource]) -> CliExit {
+    let playbooks = to_playbooks(sources);
+    let allowed_clusters = |playbook: &Playbook| -> Vec<&str> {
         let clusters = config.map(|config| config.clusters.as_slice()).unwrap_or_default();
-        let here = |one: &&ClusterConfig| compose::armed(one, &all).any(|armed| armed.name == playbook.name);
-        clusters.iter().filter(here).map(|one| one.name.as_str()).collect()
+        let allows_playbook = |cluster: &&ClusterConfig| {
+            compose::allowed_playbooks(cluster, &playbooks).any(|allowed| allowed.name == playbook.name)
+        };
+        clusters.iter().filter(allows_playbook).map(|cluster| cluster.name.as_str()).collect()
     };
-    if output == Output::Json {
-        let one = |sheet: &PlaybookSource| -> Value {
-            let playbook = &sheet.playbook;
+    if output == OutputFormat::Json {
+        let to_json = |source: &PlaybookSource| -> Value {
+            let playbook = &source.playbook;
             json!({
                 "name": playbook.name,
-                "file": sheet.file,
+                "file": source.file,
                 "finding": playbook.trigger.finding.name,
                 "for_ms": u64::try_from(playbook.trigger.open_for.as_millis()).unwrap_or(u64::MAX),
                 "class": playbook.class().to_string(),
@@ -144,31 +151,31 @@ fn list(output: Output, config: Option<&Config>, sheets: &[PlaybookSource]) -> E
                 "otherwise": playbook.on_failure,
                 "proof": playbook.proof.to_string(),
                 "unproven": !playbook.proof.is_sufficient(),
-                "armed": armed(playbook),
+                "armed": allowed_clusters(playbook),
             })
         };
-        return out_json(&json!({ "playbooks": sheets.iter().map(one).collect::<Vec<_>>() }));
+        return print_json(&json!({ "playbooks": sources.iter().map(to_json).collect::<Vec<_>>() }));
     }
-    let row = |text: String| wrap(&text, 13, COLUMNS).iter().for_each(|line| out(line));
-    for sheet in sheets {
-        let playbook = &sheet.playbook;
+    let print_row = |text: String| wrap(&text, 13, COLUMNS).iter().for_each(|line| print_line(line));
+    for source in sources {
+        let playbook = &source.playbook;
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
         let (when, class) = (&playbook.trigger, playbook.class());
-        out(&format!("{} ({class})", playbook.name));
-        row(format!("  when       {} for {}", when.finding.name, HumanDuration(when.open_for)));
-        row(format!("  does       {}", steps.join(", then ")));
-        row(format!("  on failure {}", playbook.on_failure.as_deref().unwrap_or("notify")));
-        let armed = armed(playbook);
-        let armed = match (config, armed.is_empty()) {
+        print_line(&format!("{} ({class})", playbook.name));
+        print_row(format!("  when       {} for {}", when.finding.name, HumanDuration(when.open_for)));
+        print_row(format!("  does       {}", steps.join(", then ")));
+        print_row(format!("  on failure {}", playbook.on_failure.as_deref().unwrap_or("notify")));
+        let allowed = allowed_clusters(playbook);
+        let allowed = match (config, allowed.is_empty()) {
             (None, _) => "no configuration here allows it".to_owned(),
             (Some(_), true) => "nowhere".to_owned(),
-            (Some(_), false) => armed.join(", "),
+            (Some(_), false) => allowed.join(", "),
         };
-        row(format!("  proof      {}", playbook.proof));
-        row(format!("  allowed    {armed}"));
-        if !sheet.is_builtin() {
-            row(format!("  file       {}", sheet.file.display()));
+        print_row(format!("  proof      {}", playbook.proof));
+        print_row(format!("  allowed    {allowed}"));
+        if !source.is_builtin() {
+            print_row(format!("  file       {}", source.file.display()));
         }
     }
-    Exit::Well
+    CliExit::Success
 }

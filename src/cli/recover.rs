@@ -1,14 +1,14 @@
 //! `defib recover`: diagnose, show the plan, ask, act, verify.
 //!
-//! With a daemon, the command goes through its socket, so that limits and single flight apply. Without one, the same
-//! loop runs in this process under the journal's lock, and this command reaches it over the same socket. Nothing is
-//! done without an operator's consent: an answer on a terminal (the default is No), or `--yes`. If the plan changes
-//! after it was shown, it is shown again. What a yes covers is in `consent`, and what follows it in `course`.
+//! With a daemon, the command uses its socket, so that rate limits and the one-run-at-a-time rule apply. Without one,
+//! the same loop runs in this process under the journal lock and is reached over the same socket. Every action needs
+//! the operator's consent: an answer on a terminal (default No), or `--yes`. A plan that changes after it was shown is
+//! shown again. See [`consent`] for the scope of a confirmation and [`workflow`] for the control flow.
 
 mod consent;
-mod course;
 mod follow;
 pub(super) mod plan;
+mod workflow;
 
 use std::cell::Cell;
 use std::io::IsTerminal;
@@ -17,28 +17,30 @@ use std::time::Duration;
 use defib_engine::playbook::Playbook;
 use serde::Serialize;
 
-use super::call::{CallError, Caller, unreached};
-use super::{Exit, Output, again, complain, error_line, known_node, out_json, real, runtime, show, the_one, wrapped};
+use super::call::{DaemonClient, DaemonClientError, report_unreachable};
+use super::{
+    CliExit, OutputFormat, build_runtime, print_error, print_error_chain, print_json, print_styled, print_wrapped,
+    reject_rehearsal, require_node, select_cluster, self_invocation,
+};
 use crate::api::{self, CONFIG_MISMATCH_HINT, ClusterStateJson, CommandRequest, OfferedPlanJson, UnblockCategory};
 use crate::config::{ClusterConfig, Config, OperatingMode};
 use crate::daemon::{self, DaemonError};
 use crate::journal::{self, JournalError, NewRecord, RecordBody};
 use crate::report::status_screen;
 use crate::yaml::suggest_or_list;
-use plan::Wanted;
+use plan::PlanFilter;
 
-/// How often the progress is checked.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Whether to wait for the end of a block. By default only blocks that need time are worth it. If the operator `asked`
-/// to wait, every block that ends without a person is.
-fn may_lift(by: UnblockCategory, asked: bool) -> bool {
-    if asked { by != UnblockCategory::Operator } else { by == UnblockCategory::Time }
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Returns whether to wait for a blocker to clear. By default only time-based blockers qualify. With `--wait`, every
+/// blocker that clears without an operator does.
+fn is_worth_waiting_for(unblocked_by: UnblockCategory, wait_requested: bool) -> bool {
+    if wait_requested { unblocked_by != UnblockCategory::Operator } else { unblocked_by == UnblockCategory::Time }
 }
 
-/// Without a daemon: by then most findings have opened. Later ones are unknown until they open.
-const SETTLED_AFTER: Duration = Duration::from_secs(7);
-/// Without a daemon: a cluster that is not judged by then will probably never be.
-const JUDGED_WITHIN: Duration = Duration::from_secs(20);
+/// Without a daemon: the time by which most findings have opened. Later ones are unknown until they open.
+const WARMUP_TIME: Duration = Duration::from_secs(7);
+/// Without a daemon: a cluster that is not evaluated by then probably never will be.
+const EVALUATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -53,7 +55,7 @@ const JUDGED_WITHIN: Duration = Duration::from_secs(20);
     2 misuse; 3 held; 4 cannot tell. After an action on a terminal or with --until-well, the state\n\
     of the cluster decides: 0 healthy or at risk, 1 outage, 4 unknown, 5 degraded.\n\
     With --dry-run 0 means that nothing holds the plan, or that there is nothing to do")]
-pub(super) struct Typed {
+pub(super) struct RecoverArgs {
     /// In which cluster; may be left out where there is one
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -85,26 +87,26 @@ pub(super) struct Typed {
     #[arg(long, value_name = "NODE")]
     confirm: Option<String>,
     /// How long to wait for a blocked playbook (without a daemon: 45s), and for the cluster after an action (1m)
-    #[arg(long, value_name = "DURATION", value_parser = super::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = super::parse_duration)]
     wait: Option<Duration>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
-impl Typed {
-    /// Whether the command goes on after its first action. Scripts that were written for one action get one.
-    fn converses(&self) -> bool {
-        self.until_well || !self.yes && self.output == Output::Text
+impl RecoverArgs {
+    /// Returns whether the command continues after its first action. Scripts written for a single action get only one.
+    fn is_multi_step(&self) -> bool {
+        self.until_well || !self.yes && self.output == OutputFormat::Text
     }
 }
 
-/// The result, for programs.
+/// The `--output json` result.
 #[derive(Debug, Serialize)]
-struct Ended {
+struct RecoverResultJson {
     version: u32,
     cluster: String,
-    /// The cluster is a model: nothing in it is real.
+    /// Whether the cluster is simulated.
     model: bool,
     /// `nothing-to-do`, `would`, `held`, `declined`, `recovered`, `refused`, `told`, `not-recovered`, `cannot-tell`.
     result: &'static str,
@@ -120,59 +122,59 @@ struct Ended {
     plans: Vec<OfferedPlanJson>,
     /// The last run.
     run: Option<String>,
-    /// Every run, the first one first.
+    /// Every run, oldest first.
     runs: Vec<String>,
     /// The cluster after the run, as in `status`; null: nothing ran, or the daemon no longer answers.
     after: Option<api::ClusterHeadline>,
 }
 
 /// A result with its exit code.
-struct End {
-    exit: Exit,
+struct RecoverOutcome {
+    exit: CliExit,
     result: &'static str,
     text: String,
     /// The cluster after a run.
     after: Option<Box<ClusterStateJson>>,
 }
 
-impl End {
-    fn new(exit: Exit, result: &'static str, text: impl Into<String>) -> End {
-        End { exit, result, text: text.into(), after: None }
+impl RecoverOutcome {
+    fn new(exit: CliExit, result: &'static str, text: impl Into<String>) -> RecoverOutcome {
+        RecoverOutcome { exit, result, text: text.into(), after: None }
     }
 }
 
-pub(super) fn main(typed: Typed, config: Config, playbooks: Vec<Playbook>) -> Exit {
-    let cluster = match the_one(typed.cluster.as_deref(), &config) {
+pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    let cluster = match select_cluster(args.cluster.as_deref(), &config) {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
-    if let Err(exit) = sound(&typed, cluster, &playbooks) {
+    if let Err(exit) = validate_args(&args, cluster, &playbooks) {
         return exit;
     }
     let cluster = cluster.name.clone();
-    let runtime = match runtime() {
+    let runtime = match build_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    let caller = Caller::new(&config.journal_dir);
+    let client = DaemonClient::new(&config.journal_dir);
     let exit = runtime.block_on(async {
-        let defib = again(&config);
-        let through = Talk::new(&typed, &caller, &cluster, false, &defib);
-        match through.answered().await {
-            Ok(()) => return through.whole().await,
-            Err(CallError::Absent(_)) if journal::writer_pid(&config.journal_dir).is_none() => {}
-            Err(error) => return unreached(&error, &config),
+        let command_prefix = self_invocation(&config);
+        let session = RecoverSession::new(&args, &client, &cluster, false, &command_prefix);
+        match session.check_daemon().await {
+            Ok(()) => return session.run().await,
+            Err(DaemonClientError::NotListening(_)) if journal::writer_pid(&config.journal_dir).is_none() => {}
+            Err(error) => return report_unreachable(&error, &config),
         }
-        if let Err(exit) = real(&config) {
+        if let Err(exit) = reject_rehearsal(&config) {
             return exit;
         }
-        if let Some(exit) = alone(&typed, &caller, &cluster, config.clone(), playbooks).await {
+        if let Some(exit) = recover_in_process(&args, &client, &cluster, config.clone(), playbooks).await {
             return exit;
         }
         // Another daemon has locked the journal in the meantime.
-        match through.answered().await {
-            Ok(()) => through.whole().await,
-            Err(error) => unreached(&error, &config),
+        match session.check_daemon().await {
+            Ok(()) => session.run().await,
+            Err(error) => report_unreachable(&error, &config),
         }
     });
     // Do not wait for probes that still run.
@@ -180,29 +182,29 @@ pub(super) fn main(typed: Typed, config: Config, playbooks: Vec<Playbook>) -> Ex
     exit
 }
 
-/// Checks the arguments. Without a terminal, they must contain the operator's consent.
-fn sound(typed: &Typed, cluster: &ClusterConfig, playbooks: &[Playbook]) -> Result<(), Exit> {
-    let misuse = |text: String| {
-        error_line(&format!("defib: {text}"));
-        Err(Exit::Misuse)
+/// Validates the arguments. Without a terminal, they must include the operator's consent.
+fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playbook]) -> Result<(), CliExit> {
+    let usage_error = |text: String| {
+        print_error(&format!("defib: {text}"));
+        Err(CliExit::UsageError)
     };
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
-    if let Some(name) = typed.playbook.as_deref().filter(|name| !names.contains(name)) {
-        return misuse(format!("no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+    if let Some(name) = args.playbook.as_deref().filter(|name| !names.contains(name)) {
+        return usage_error(format!("no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
     }
-    for name in [&typed.node, &typed.confirm].into_iter().flatten() {
-        known_node(name, cluster)?;
+    for name in [&args.node, &args.confirm].into_iter().flatten() {
+        require_node(name, cluster)?;
     }
-    if typed.dry_run || typed.yes && (!typed.pass_limits || typed.confirm.is_some()) {
+    if args.dry_run || args.yes && (!args.pass_limits || args.confirm.is_some()) {
         return Ok(());
     }
-    if !typed.yes && !asks(typed) {
-        return misuse(
+    if !args.yes && !is_interactive(args) {
+        return usage_error(
             "this is no terminal, so defib cannot ask you. Add --yes to act, or --dry-run to only look".to_owned(),
         );
     }
-    if typed.pass_limits && typed.confirm.is_none() && !asks(typed) {
-        return misuse(
+    if args.pass_limits && args.confirm.is_none() && !is_interactive(args) {
+        return usage_error(
             "with --pass-limits, defib asks for the node's name, and this is no terminal. Add --confirm NODE"
                 .to_owned(),
         );
@@ -211,273 +213,288 @@ fn sound(typed: &Typed, cluster: &ClusterConfig, playbooks: &[Playbook]) -> Resu
 }
 
 /// Whether there is a terminal on which the operator can read the plan and answer.
-fn asks(typed: &Typed) -> bool {
-    let (input, shown) = (std::io::stdin().is_terminal(), std::io::stdout().is_terminal());
-    typed.output == Output::Text && input && shown && std::io::stderr().is_terminal()
+fn is_interactive(args: &RecoverArgs) -> bool {
+    let (stdin_tty, stdout_tty) = (std::io::stdin().is_terminal(), std::io::stdout().is_terminal());
+    args.output == OutputFormat::Text && stdin_tty && stdout_tty && std::io::stderr().is_terminal()
 }
 
-/// Without a daemon: runs its loop in this process, in mode observe, so that only the operator's command acts. None:
-/// another process had locked the journal, and nothing was started.
-async fn alone(
-    typed: &Typed,
-    caller: &Caller,
+/// Runs the daemon loop in this process in observe mode, so that only the operator's command acts. Returns `None`, with
+/// nothing started, if another process holds the journal lock.
+async fn recover_in_process(
+    args: &RecoverArgs,
+    client: &DaemonClient,
     cluster: &str,
     mut config: Config,
     playbooks: Vec<Playbook>,
-) -> Option<Exit> {
+) -> Option<CliExit> {
     config.mode = OperatingMode::Observe;
-    let defib = again(&config);
-    let mut signals = match daemon::signalled() {
+    let command_prefix = self_invocation(&config);
+    let mut signals = match daemon::listen_for_signals() {
         Ok(signals) => signals,
         Err(error) => {
-            complain(&error);
-            return Some(Exit::Misuse);
+            print_error_chain(&error);
+            return Some(CliExit::UsageError);
         }
     };
-    let (end, ends) = tokio::sync::mpsc::channel(1);
-    let running = daemon::once(config, cluster, playbooks, tell_the_end, ends);
-    tokio::pin!(running);
-    let talk = Talk::new(typed, caller, cluster, true, &defib);
-    let talking = async {
+    let (stop_tx, stop_rx) = tokio::sync::mpsc::channel(1);
+    let daemon_loop = daemon::run_in_process(config, cluster, playbooks, print_shutdown_progress, stop_rx);
+    tokio::pin!(daemon_loop);
+    let session = RecoverSession::new(args, client, cluster, true, &command_prefix);
+    let recovery = async {
         tokio::select! {
-            exit = talk.whole() => (exit, "the end of defib recover", false),
-            by = signals.recv() => (Exit::CannotTell, by.unwrap_or("a signal"), true),
+            exit = session.run() => (exit, "the end of defib recover", false),
+            signal = signals.recv() => (CliExit::Unknown, signal.unwrap_or("a signal"), true),
         }
     };
-    let (exit, why, interrupted) = tokio::select! {
+    let (exit, reason, interrupted) = tokio::select! {
         biased;
-        result = &mut running => return failed(result),
-        told = talking => told,
+        result = &mut daemon_loop => return exit_for_loop_result(result),
+        outcome = recovery => outcome,
     };
-    let _ = end.send(why).await;
+    let _ = stop_tx.send(reason).await;
     // The loop may wait for Talos. A second signal ends that wait, too.
-    let insisting = async {
-        while let Some(by) = signals.recv().await {
-            let _ = end.send(by).await;
+    let forward_signals = async {
+        while let Some(signal) = signals.recv().await {
+            let _ = stop_tx.send(signal).await;
         }
     };
-    let ended = tokio::select! {
+    let loop_result = tokio::select! {
         biased;
-        result = &mut running => result,
-        () = insisting => running.await,
+        result = &mut daemon_loop => result,
+        () = forward_signals => daemon_loop.await,
     };
-    match ended {
-        Ok(()) if interrupted && talk.asked_for.get() => {
-            error_line("defib: interrupted; whether what was begun has helped was not watched: `defib check` looks");
+    match loop_result {
+        Ok(()) if interrupted && session.run_requested.get() => {
+            print_error("defib: interrupted; whether what was begun has helped was not watched: `defib check` looks");
             Some(exit)
         }
         Ok(()) if interrupted => {
-            error_line("defib: interrupted; nothing was done");
-            Some(Exit::Held)
+            print_error("defib: interrupted; nothing was done");
+            Some(CliExit::Blocked)
         }
         Ok(()) => Some(exit),
-        Err(error) => failed(Err(error)),
+        Err(error) => exit_for_loop_result(Err(error)),
     }
 }
 
-/// After an interruption, shows what defib still waits for, and the result.
-fn tell_the_end(record: &NewRecord) {
-    if let RecordBody::ShuttingDown(ending) = &record.body {
-        error_line(&format!("defib: {}", ending.text));
+/// After an interrupt, prints what the shutdown waits for, and its result.
+fn print_shutdown_progress(record: &NewRecord) {
+    if let RecordBody::ShuttingDown(shutdown) = &record.body {
+        print_error(&format!("defib: {}", shutdown.text));
     }
 }
 
-fn failed(result: Result<(), DaemonError>) -> Option<Exit> {
+fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
     match result {
-        Ok(()) => Some(Exit::CannotTell),
+        Ok(()) => Some(CliExit::Unknown),
         Err(DaemonError::Journal(JournalError::Locked { .. })) => None,
         Err(error) => {
-            complain(&error);
-            let why = if let DaemonError::Journal(_) = error {
+            print_error_chain(&error);
+            let consequence = if let DaemonError::Journal(_) = error {
                 "without a journal nothing is done"
             } else {
                 "nothing was done"
             };
-            error_line(&format!("defib: {why}: `defib check` still works, and shows what you can do by hand"));
-            Some(Exit::Held)
+            print_error(&format!("defib: {consequence}: `defib check` still works, and shows what you can do by hand"));
+            Some(CliExit::Blocked)
         }
     }
 }
 
-/// A conversation with the process that runs the loop.
-struct Talk<'a> {
-    typed: &'a Typed,
-    caller: &'a Caller,
+/// One `recover` invocation against the process that runs the daemon loop.
+struct RecoverSession<'a> {
+    args: &'a RecoverArgs,
+    client: &'a DaemonClient,
     cluster: &'a str,
     /// The loop runs in this process, and has no earlier observations.
-    alone: bool,
-    /// How to call this program again.
-    defib: &'a str,
+    in_process: bool,
+    /// The command prefix for suggested `command_prefix` invocations.
+    command_prefix: &'a str,
     /// A run was requested, so only the loop knows the result.
-    asked_for: Cell<bool>,
+    run_requested: Cell<bool>,
 }
 
 /// The diagnosis and the plans.
 #[derive(Clone)]
-struct Found {
+struct RecoveryOptions {
     state: ClusterStateJson,
     plans: Vec<OfferedPlanJson>,
     /// Plans that no open finding calls for, and that the operator did not name.
-    rest: Vec<OfferedPlanJson>,
+    other_plans: Vec<OfferedPlanJson>,
 }
 
-impl Found {
-    /// The same, with other plans.
-    fn with(self, (plans, rest): (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>)) -> Found {
-        Found { plans, rest, ..self }
+impl RecoveryOptions {
+    fn with_plans(self, (plans, other_plans): (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>)) -> RecoveryOptions {
+        RecoveryOptions { plans, other_plans, ..self }
     }
 }
 
-impl<'a> Talk<'a> {
-    fn new(typed: &'a Typed, caller: &'a Caller, cluster: &'a str, alone: bool, defib: &'a str) -> Talk<'a> {
-        Talk { typed, caller, cluster, alone, defib, asked_for: Cell::new(false) }
+impl<'a> RecoverSession<'a> {
+    fn new(
+        args: &'a RecoverArgs,
+        client: &'a DaemonClient,
+        cluster: &'a str,
+        in_process: bool,
+        command_prefix: &'a str,
+    ) -> RecoverSession<'a> {
+        RecoverSession { args, client, cluster, in_process, command_prefix, run_requested: Cell::new(false) }
     }
 
     /// Checks that a daemon answers and watches the cluster.
-    async fn answered(&self) -> Result<(), CallError> {
-        self.state().await.map(drop)
+    async fn check_daemon(&self) -> Result<(), DaemonClientError> {
+        self.fetch_state().await.map(drop)
     }
 
-    /// The diagnosis and the plans, once the cluster is judged.
-    async fn diagnose(&self) -> Result<Found, CallError> {
-        let began = tokio::time::Instant::now();
-        let wait = self.typed.wait.unwrap_or(Duration::from_secs(if self.alone { 45 } else { 0 }));
-        let mut told = String::new();
+    /// Returns the diagnosis and the plans, once the cluster has been evaluated.
+    async fn diagnose(&self) -> Result<RecoveryOptions, DaemonClientError> {
+        let started = tokio::time::Instant::now();
+        let wait = self.args.wait.unwrap_or(Duration::from_secs(if self.in_process { 45 } else { 0 }));
+        let mut last_message = String::new();
         loop {
-            match self.look().await {
-                Ok(found) => {
-                    let elapsed = began.elapsed();
-                    let judged = !self.alone || elapsed >= SETTLED_AFTER;
-                    let asked = self.typed.wait.is_some();
-                    let lifts =
-                        |plan: &OfferedPlanJson| plan.blockers.iter().all(|hold| may_lift(hold.unblocked_by, asked));
-                    let ready = found.plans.iter().any(|plan| plan.would_run);
-                    let hopeful = found.plans.iter().any(lifts) && elapsed < wait;
-                    let blind = self.alone && found.state.is_inconclusive() && elapsed < JUDGED_WITHIN;
-                    if judged && (ready || !hopeful && !blind) {
-                        return Ok(found);
+            match self.fetch_options().await {
+                Ok(options) => {
+                    let elapsed = started.elapsed();
+                    let evaluated = !self.in_process || elapsed >= WARMUP_TIME;
+                    let wait_requested = self.args.wait.is_some();
+                    let may_unblock = |plan: &OfferedPlanJson| {
+                        plan.blockers.iter().all(|blocker| is_worth_waiting_for(blocker.unblocked_by, wait_requested))
+                    };
+                    let ready = options.plans.iter().any(|plan| plan.would_run);
+                    let worth_waiting = options.plans.iter().any(may_unblock) && elapsed < wait;
+                    let no_data = self.in_process && options.state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
+                    if evaluated && (ready || !worth_waiting && !no_data) {
+                        return Ok(options);
                     }
-                    self.progress(&mut told, plan::waiting_for(&found.plans, judged));
+                    self.print_progress(&mut last_message, plan::progress_message(&options.plans, evaluated));
                 }
                 // The loop has just started, and does not listen yet.
-                Err(CallError::Absent(_)) if self.alone && began.elapsed() < JUDGED_WITHIN => {}
+                Err(DaemonClientError::NotListening(_))
+                    if self.in_process && started.elapsed() < EVALUATION_TIMEOUT => {}
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn progress(&self, told: &mut String, text: String) {
-        if *told != text && self.typed.output == Output::Text {
-            error_line(&format!("… {text}"));
+    fn print_progress(&self, last_message: &mut String, text: String) {
+        if *last_message != text && self.args.output == OutputFormat::Text {
+            print_error(&format!("… {text}"));
         }
-        *told = text;
+        *last_message = text;
     }
 
-    async fn look(&self) -> Result<Found, CallError> {
-        let state = self.state().await?;
-        let answer = self.caller.preview(&self.asked(None, true)).await?;
-        let (plans, rest) = self.ours(answer.plans);
-        Ok(Found { state, plans, rest })
+    async fn fetch_options(&self) -> Result<RecoveryOptions, DaemonClientError> {
+        let state = self.fetch_state().await?;
+        let answer = self.client.preview(&self.build_request(None, true)).await?;
+        let (plans, other_plans) = self.split_plans(answer.plans);
+        Ok(RecoveryOptions { state, plans, other_plans })
     }
 
-    async fn state(&self) -> Result<ClusterStateJson, CallError> {
-        let states: Vec<ClusterStateJson> = self.caller.get(&format!("status?cluster={}", self.cluster)).await?;
-        let absent = || CallError::Refused(format!("it does not watch {}: {CONFIG_MISMATCH_HINT}", self.cluster));
-        states.into_iter().next().ok_or_else(absent)
+    async fn fetch_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
+        let states: Vec<ClusterStateJson> = self.client.get(&format!("status?cluster={}", self.cluster)).await?;
+        let not_watched =
+            || DaemonClientError::Refused(format!("it does not watch {}: {CONFIG_MISMATCH_HINT}", self.cluster));
+        states.into_iter().next().ok_or_else(not_watched)
     }
 
-    /// The plans that match the arguments, and the rest. Without arguments, those that an open finding calls for match.
-    fn ours(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
-        let typed = self.typed;
-        Wanted { playbook: typed.playbook.as_deref(), node: typed.node.as_deref(), all: typed.all }.split(plans)
+    /// Splits plans into those that match the arguments and the rest. Without arguments, a plan matches if an open
+    /// finding calls for it.
+    fn split_plans(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
+        let args = self.args;
+        PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), all: args.all }.split(plans)
     }
 
-    fn asked(&self, plan: Option<&OfferedPlanJson>, preview: bool) -> CommandRequest {
+    fn build_request(&self, plan: Option<&OfferedPlanJson>, preview: bool) -> CommandRequest {
         CommandRequest {
             cluster: Some(self.cluster.to_owned()),
-            playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.typed.playbook.clone()),
-            node: plan.map(|plan| plan.node.clone()).or_else(|| self.typed.node.clone()),
+            playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.args.playbook.clone()),
+            node: plan.map(|plan| plan.node.clone()).or_else(|| self.args.node.clone()),
             plan: plan.map(|plan| plan.fingerprint.clone()),
-            waive_for: self.typed.waive_for,
-            pass_limits: self.typed.pass_limits,
+            waive_for: self.args.waive_for,
+            pass_limits: self.args.pass_limits,
             preview,
             ..CommandRequest::default()
         }
     }
 
-    /// The state of the cluster and the plan. `again`: only the plan, which has changed.
-    fn show(&self, found: &Found, chosen: Option<&OfferedPlanJson>, again: bool) {
-        if self.typed.output != Output::Text {
+    /// Prints the cluster state and the plan. With `changed`, prints only the changed plan.
+    fn print_plan(&self, options: &RecoveryOptions, chosen: Option<&OfferedPlanJson>, changed: bool) {
+        if self.args.output != OutputFormat::Text {
             return;
         }
-        if again {
-            show("The plan has changed:");
+        if changed {
+            print_styled("The plan has changed:");
         } else {
-            let mut state = found.state.clone();
-            // The plan follows, so no step asks for this command.
+            let mut state = options.state.clone();
+            // The plan follows, so drop next steps that suggest this command.
             state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_STEP_PREFIX));
-            // What defib would do or waits for follows, too.
-            let idle = self.alone || state.run.is_none() && state.harm.is_none();
-            status_screen::render_header(&state, &plan::notices(&state), self.defib, idle)
+            // The plan also shows what defib would do or is waiting for.
+            let idle = self.in_process || state.run.is_none() && state.harm.is_none();
+            status_screen::render_header(&state, &plan::daemon_notices(&state), self.command_prefix, idle)
                 .iter()
-                .for_each(|line| show(line));
+                .for_each(|line| print_styled(line));
         }
-        let named = self.typed.playbook.is_some() || self.typed.node.is_some();
-        let whole: Vec<_> = match chosen {
+        let has_filter = self.args.playbook.is_some() || self.args.node.is_some();
+        let detailed: Vec<_> = match chosen {
             Some(plan) => vec![plan],
-            None if named && !self.typed.all => found.plans.iter().collect(),
+            None if has_filter && !self.args.all => options.plans.iter().collect(),
             None => Vec::new(),
         };
-        wrapped(whole.iter().flat_map(|plan| plan::lines(plan)));
-        let mut shown = whole.len();
-        if chosen.is_none() && whole.is_empty() {
-            shown = found.plans.iter().filter(|plan| plan::counts(plan)).count();
-            wrapped(plan::held(&found.plans).into_iter());
+        print_wrapped(detailed.iter().flat_map(|plan| plan::render_plan(plan)));
+        let mut shown = detailed.len();
+        if chosen.is_none() && detailed.is_empty() {
+            shown = options.plans.iter().filter(|plan| plan::is_relevant(plan)).count();
+            print_wrapped(plan::render_blocked(&options.plans).into_iter());
         }
-        if self.typed.all {
-            wrapped(plan::every(found.plans.iter().chain(&found.rest)).into_iter());
-        } else if self.typed.dry_run {
-            wrapped(plan::left_out(found.plans.len() + found.rest.len() - shown).into_iter());
+        if self.args.all {
+            print_wrapped(plan::render_all_plans(options.plans.iter().chain(&options.other_plans)).into_iter());
+        } else if self.args.dry_run {
+            print_wrapped(plan::hidden_plans_note(options.plans.len() + options.other_plans.len() - shown).into_iter());
         }
     }
 
-    /// The daemon has ended, or does not answer.
-    fn lost(&self, error: &CallError) -> Exit {
-        error_line(&format!("defib: {error}"));
-        Exit::CannotTell
+    /// Reports that the daemon has exited or does not respond.
+    fn report_lost_daemon(&self, error: &DaemonClientError) -> CliExit {
+        print_error(&format!("defib: {error}"));
+        CliExit::Unknown
     }
 
-    /// The last sentence.
-    fn say(&self, end: End, found: &Found, plan: Option<OfferedPlanJson>, runs: Vec<String>) -> Exit {
-        if self.typed.output == Output::Json {
-            let rest = found.rest.iter().filter(|_| self.typed.all);
-            let ended = Ended {
+    /// Prints the final result and returns its exit code.
+    fn print_outcome(
+        &self,
+        outcome: RecoverOutcome,
+        options: &RecoveryOptions,
+        plan: Option<OfferedPlanJson>,
+        runs: Vec<String>,
+    ) -> CliExit {
+        if self.args.output == OutputFormat::Json {
+            let other_plans = options.other_plans.iter().filter(|_| self.args.all);
+            let json = RecoverResultJson {
                 version: api::API_VERSION,
                 cluster: self.cluster.to_owned(),
-                model: found.state.simulated,
-                result: end.result,
-                text: end.text,
-                state: found.state.headline.state,
-                sentence: found.state.headline.sentence.clone(),
-                verdict: found.state.verdict.clone(),
-                root: found.state.root.clone(),
+                model: options.state.simulated,
+                result: outcome.result,
+                text: outcome.text,
+                state: options.state.headline.state,
+                sentence: options.state.headline.sentence.clone(),
+                verdict: options.state.verdict.clone(),
+                root: options.state.root.clone(),
                 plan,
-                plans: found.plans.iter().chain(rest).cloned().collect(),
+                plans: options.plans.iter().chain(other_plans).cloned().collect(),
                 run: runs.last().cloned(),
                 runs,
-                after: end.after.map(|after| after.headline),
+                after: outcome.after.map(|after| after.headline),
             };
-            return out_json(&ended).max(end.exit);
+            return print_json(&json).max(outcome.exit);
         }
-        wrapped(std::iter::once(format!("{}: {}", self.cluster, end.text)));
-        if let Some(after) = &end.after {
-            show("");
-            status_screen::render_header(after, &plan::notices(after), self.defib, self.alone)
+        print_wrapped(std::iter::once(format!("{}: {}", self.cluster, outcome.text)));
+        if let Some(after) = &outcome.after {
+            print_styled("");
+            status_screen::render_header(after, &plan::daemon_notices(after), self.command_prefix, self.in_process)
                 .iter()
-                .for_each(|line| show(line));
+                .for_each(|line| print_styled(line));
         }
-        end.exit
+        outcome.exit
     }
 }
 
@@ -490,28 +507,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_asks_to_wait_waits_for_all_but_a_persons_word() {
-        let worth = |lift: UnblockCondition, asked| may_lift((&lift).into(), asked);
+    fn wait_flag_covers_all_blockers_that_need_no_operator() {
+        let waits_for =
+            |condition: UnblockCondition, wait_requested| is_worth_waiting_for((&condition).into(), wait_requested);
         assert!(
-            worth(UnblockCondition::At(MonotonicTime(5_000)), false)
-                && worth(UnblockCondition::At(MonotonicTime(5_000)), true)
+            waits_for(UnblockCondition::At(MonotonicTime(5_000)), false)
+                && waits_for(UnblockCondition::At(MonotonicTime(5_000)), true)
         );
-        for by_itself in [
+        for automatic in [
             UnblockCondition::FindingCloses("etcd-quorum-lost"),
             UnblockCondition::FreshProbe(ProbeKind::Apiserver),
             UnblockCondition::RunEnds,
             UnblockCondition::JournalWritable,
             UnblockCondition::NodeStateChange,
         ] {
-            assert!(worth(by_itself.clone(), true) && !worth(by_itself, false));
+            assert!(waits_for(automatic.clone(), true) && !waits_for(automatic, false));
         }
-        for word in [
+        for manual in [
             UnblockCondition::OperatorChange,
             UnblockCondition::Approval,
             UnblockCondition::Ack,
             UnblockCondition::ProbeConfigured(ProbeKind::Vip),
         ] {
-            assert!(!worth(word.clone(), true) && !worth(word, false));
+            assert!(!waits_for(manual.clone(), true) && !waits_for(manual, false));
         }
     }
 }

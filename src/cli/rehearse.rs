@@ -1,9 +1,8 @@
-//! `defib rehearse`: plays an outage against a modelled cluster, with the whole program. It runs on any system, without
-//! root.
+//! `defib rehearse`: runs the whole program against a simulated outage. Works on any system, without root.
 //!
-//! Every screen says that it shows a model: the lines, the page and the JSON, also `status`, `history` and `explain` of
-//! its journal, and `replay` of its recordings. Commands that would look at a cluster or act on it refuse and say why.
-//! Left out: everything that could reach a real cluster.
+//! All output is labelled as a model: the text, the dashboard and the JSON, as well as `status`, `history` and
+//! `explain` on its journal and `replay` on its recordings. Commands that would probe or act on a cluster refuse and
+//! say why. Nothing here can reach a real cluster.
 
 mod list;
 mod verdict;
@@ -18,31 +17,33 @@ use defib_engine::settings::OperatingMode;
 use defib_engine::time::UnixMs;
 use serde_json::json;
 
-use super::{Exit, Output, complain, error_line, log, out_json, quoted, runtime, show};
+use super::{
+    CliExit, OutputFormat, build_runtime, init_logging, print_error, print_error_chain, print_json, print_styled,
+    shell_quote,
+};
 use crate::config::{self, ReceiverConfig};
-use crate::daemon::rehearsal::{self, Played, Rehearsal, Told};
+use crate::daemon::rehearsal::{self, RehearsalConfig, RehearsalEvent, RehearsalResult};
 use crate::journal::RecordBody;
 use crate::report::timeline::{TimelineBuilder, TimelineEntry};
 use crate::report::{COLUMNS, line, with_invocation, wrap};
 use crate::yaml::did_you_mean;
-use crate::{compose, faults, playbook, private_files};
+use crate::{compose, file_checks, playbook, private_files};
 use defib_model::observer::ModelEvent;
 use defib_model::scenario::{self, Scenario};
 use defib_model::world;
-use verdict::Verdict;
+use verdict::RehearsalVerdict;
 
-/// How many real seconds a rehearsal takes by default.
-const TAKES_S: f64 = 10.0;
-/// The greatest speed with notifications. Faster, an outage may be over before anybody gets a message.
-const NOTIFY_SPEED_MAX: f64 = 10.0;
+/// Default wall-clock duration of a rehearsal.
+const DEFAULT_DURATION_SECS: f64 = 10.0;
+/// At a higher speed, an outage may be over before anybody is notified.
+const MAX_NOTIFY_SPEED: f64 = 10.0;
 /// The usual time from the last cue to the end of a story.
-const TAIL_S: f64 = 60.0;
-/// The model's configuration, beside its journal.
-const CONFIG: &str = "defib.yaml";
-/// The greatest number of lines in the JSON.
-const LINES_MAX: usize = 20_000;
-/// The column of the text, after the time and the speaker.
-const TEXT_AT: usize = 20;
+const STORY_TAIL_SECS: f64 = 60.0;
+/// The simulated cluster's configuration, next to its journal.
+const CONFIG_FILE: &str = "defib.yaml";
+const MAX_JSON_LINES: usize = 20_000;
+/// The column of the text, after the time and the source.
+const TEXT_INDENT: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -57,7 +58,7 @@ const TEXT_AT: usize = 20;
     Nothing of it is real: a modelled cluster in virtual time, and no figure is a measurement.\n\n\
     Exit codes: 0 the API works at the end, and defib found what the story is about; 1 otherwise; \
     2 misuse, or a mistake in a playbook; 4 the rehearsal was stopped early")]
-pub(super) struct Typed {
+pub(super) struct RehearseArgs {
     /// What is rehearsed: incident-a, incident-b, back-off, vip-lost, or any fault (--list)
     #[arg(value_name = "STORY", default_value = "incident-a")]
     story: String,
@@ -65,14 +66,14 @@ pub(super) struct Typed {
     #[arg(long)]
     list: bool,
     /// How many virtual seconds pass in a second, or `max` (default: the story takes about ten seconds)
-    #[arg(long, value_name = "N|max", value_parser = speed)]
-    speed: Option<Speed>,
+    #[arg(long, value_name = "N|max", value_parser = parse_speed)]
+    speed: Option<RehearsalSpeed>,
     /// A folder of playbooks that add to the shipped ones, or replace them by name
     #[arg(long, value_name = "DIR")]
     playbooks: Option<PathBuf>,
     /// Whether defib may act on the model. While it asks, time runs no faster than real time, except with --speed max
-    #[arg(long, value_enum, default_value_t = May::Act)]
-    mode: May,
+    #[arg(long, value_enum, default_value_t = RehearsalModeArg::Act)]
+    mode: RehearsalModeArg,
     /// The same number gives the same rehearsal
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
@@ -96,131 +97,133 @@ pub(super) struct Typed {
     all: bool,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Speed {
+enum RehearsalSpeed {
     Max,
-    Times(f64),
+    Factor(f64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum May {
+enum RehearsalModeArg {
     Observe,
     Ask,
     Act,
 }
 
-impl From<May> for OperatingMode {
-    fn from(may: May) -> OperatingMode {
-        match may {
-            May::Observe => OperatingMode::Observe,
-            May::Ask => OperatingMode::Ask,
-            May::Act => OperatingMode::Act,
+impl From<RehearsalModeArg> for OperatingMode {
+    fn from(mode: RehearsalModeArg) -> OperatingMode {
+        match mode {
+            RehearsalModeArg::Observe => OperatingMode::Observe,
+            RehearsalModeArg::Ask => OperatingMode::Ask,
+            RehearsalModeArg::Act => OperatingMode::Act,
         }
     }
 }
 
-fn speed(text: &str) -> Result<Speed, String> {
+fn parse_speed(text: &str) -> Result<RehearsalSpeed, String> {
     if text == "max" {
-        return Ok(Speed::Max);
+        return Ok(RehearsalSpeed::Max);
     }
-    let times = text.trim_end_matches('x').parse::<f64>().ok().filter(|times| (0.1..=100_000.0).contains(times));
-    times.map(Speed::Times).ok_or_else(|| "a number from 0.1 to 100000, or max".to_owned())
+    let factor = text.trim_end_matches('x').parse::<f64>().ok().filter(|factor| (0.1..=100_000.0).contains(factor));
+    factor.map(RehearsalSpeed::Factor).ok_or_else(|| "a number from 0.1 to 100000, or max".to_owned())
 }
 
-pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
-    if typed.list {
-        return list::main(typed.output);
+pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
+    if args.list {
+        return list::main(args.output);
     }
-    let name = &typed.story;
+    let name = &args.story;
     let Some(story) = scenario::find(name) else {
         let names: Vec<String> = scenario::all().into_iter().map(|story| story.name).collect();
         let hint = did_you_mean(name, names.iter().map(String::as_str));
         let hint = hint.unwrap_or_else(|| "defib rehearse --list shows all".to_owned());
-        error_line(&format!("defib: no story {name}; {hint}"));
-        return Exit::Misuse;
+        print_error(&format!("defib: no story {name}; {hint}"));
+        return CliExit::UsageError;
     };
-    let playbooks = match playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, typed.playbooks.as_deref()) {
+    let playbooks = match playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, args.playbooks.as_deref()) {
         Ok(playbooks) => playbooks,
         Err(problems) => {
-            error_line(&problems.to_string());
-            return Exit::Misuse;
+            print_error(&problems.to_string());
+            return CliExit::UsageError;
         }
     };
-    let skipped = typed.playbooks.as_deref().and_then(playbook::skipped_files_warning);
+    let skipped = args.playbooks.as_deref().and_then(playbook::skipped_files_warning);
     skipped
         .into_iter()
-        .chain(compose::stepping_back(&playbooks))
-        .for_each(|text| error_line(&format!("defib: {text}")));
-    if let Some(address) = typed.listen.filter(|address| !address.ip().is_loopback()) {
-        error_line(&format!("defib: {address} is no address of the loopback: --listen 127.0.0.1:PORT"));
-        return Exit::Misuse;
+        .chain(compose::superseded_warnings(&playbooks))
+        .for_each(|text| print_error(&format!("defib: {text}")));
+    if let Some(address) = args.listen.filter(|address| !address.ip().is_loopback()) {
+        print_error(&format!("defib: {address} is no address of the loopback: --listen 127.0.0.1:PORT"));
+        return CliExit::UsageError;
     }
-    let notify = match receivers(typed, config) {
+    let notify = match notify_receivers(args, config) {
         Ok(notify) => notify,
-        Err(why) => {
-            error_line(&why);
-            return Exit::Misuse;
+        Err(reason) => {
+            print_error(&reason);
+            return CliExit::UsageError;
         }
     };
-    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::superseded_by(&playbooks, one).is_none();
-    let armed: Vec<_> = playbooks.iter().filter(runs).map(|one| one.name.clone()).collect();
-    let folder = match Folder::make(typed, &armed) {
-        Ok(folder) => folder,
-        Err(why) => {
-            error_line(&format!("defib: {why}"));
-            return Exit::Misuse;
+    let is_allowed =
+        |candidate: &&Playbook| !candidate.is_manual_only() && playbook::superseded_by(&playbooks, candidate).is_none();
+    let allowed: Vec<_> = playbooks.iter().filter(is_allowed).map(|playbook| playbook.name.clone()).collect();
+    let dir = match RehearsalDir::create(args, &allowed) {
+        Ok(dir) => dir,
+        Err(reason) => {
+            print_error(&format!("defib: {reason}"));
+            return CliExit::UsageError;
         }
     };
-    let anywhere = typed.keep.then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-    let mut settings = world::model_settings(3, typed.mode.into(), playbooks);
-    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| armed.contains(name)));
+    let ephemeral_addr = args.keep.then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+    let mut settings = world::model_settings(3, args.mode.into(), playbooks);
+    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
     if story.on_hypervisor.is_some() {
         world::enable_hypervisor_probes(&mut settings);
     }
-    let rehearsal = Rehearsal {
+    let rehearsal = RehearsalConfig {
         settings,
-        journal: folder.path.clone(),
-        listen: typed.listen.or(anywhere),
-        speed: times(typed.speed, &story, !notify.is_empty()),
-        seed: typed.seed,
-        keep: typed.keep,
+        journal: dir.path.clone(),
+        listen: args.listen.or(ephemeral_addr),
+        speed: speed_factor(args.speed, &story, !notify.is_empty()),
+        seed: args.seed,
+        keep: args.keep,
         notify,
         story,
     };
-    play(typed, &rehearsal, &folder)
+    run_rehearsal(args, &rehearsal, &dir)
 }
 
-/// Virtual seconds in a real one; none: as fast as it goes.
-fn times(speed: Option<Speed>, story: &Scenario, notifies: bool) -> Option<f64> {
+/// Returns virtual seconds per real second. `None` means as fast as possible.
+fn speed_factor(speed: Option<RehearsalSpeed>, story: &Scenario, notifies: bool) -> Option<f64> {
     match speed {
         None => {
-            let usual = ((story.duration().as_secs_f64() + TAIL_S) / TAKES_S).round();
-            Some(if notifies { usual.min(NOTIFY_SPEED_MAX) } else { usual })
+            let default = ((story.duration().as_secs_f64() + STORY_TAIL_SECS) / DEFAULT_DURATION_SECS).round();
+            Some(if notifies { default.min(MAX_NOTIFY_SPEED) } else { default })
         }
-        Some(Speed::Times(times)) => Some(times),
-        Some(Speed::Max) => None,
+        Some(RehearsalSpeed::Factor(factor)) => Some(factor),
+        Some(RehearsalSpeed::Max) => None,
     }
 }
 
-/// Who gets messages, with `--notify`. Heartbeats and Alertmanager are left out: they are for real clusters.
-fn receivers(typed: &Typed, file: &Path) -> Result<Vec<ReceiverConfig>, String> {
-    if !typed.notify {
+/// Returns the receivers for `--notify`. Excludes heartbeats and Alertmanager, which are for real clusters.
+fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConfig>, String> {
+    if !args.notify {
         return Ok(Vec::new());
     }
-    if typed
-        .speed
-        .is_some_and(|speed| speed == Speed::Max || matches!(speed, Speed::Times(times) if times > NOTIFY_SPEED_MAX))
-    {
+    if args.speed.is_some_and(|speed| {
+        speed == RehearsalSpeed::Max || matches!(speed, RehearsalSpeed::Factor(factor) if factor > MAX_NOTIFY_SPEED)
+    }) {
         return Err(
             "defib: --notify needs --speed 10 or less: a faster outage is over before anybody is told".to_owned()
         );
     }
     let config = config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
     let receivers: Vec<ReceiverConfig> = config.receivers.iter().filter_map(ReceiverConfig::for_rehearsal).collect();
-    if let Some(fault) = receivers.iter().find_map(|one| faults::of_receiver(&config, one).into_iter().next()) {
+    if let Some(fault) =
+        receivers.iter().find_map(|receiver| file_checks::check_receiver(&config, receiver).into_iter().next())
+    {
         return Err(fault.to_string());
     }
     if receivers.is_empty() {
@@ -229,174 +232,191 @@ fn receivers(typed: &Typed, file: &Path) -> Result<Vec<ReceiverConfig>, String> 
     Ok(receivers)
 }
 
-fn play(typed: &Typed, rehearsal: &Rehearsal, folder: &Folder) -> Exit {
-    log("warn");
-    let harmless = rehearsal.settings.playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless);
-    let harmless = harmless.map(|one| one.name.clone()).collect();
-    let mut printer = Printer {
-        text: typed.output == Output::Text,
-        defib: format!("defib --config {}", quoted(&folder.config())),
-        timeline: (!typed.all).then(|| TimelineBuilder::new(harmless, typed.holds)),
+fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> CliExit {
+    init_logging("warn");
+    let harmless = rehearsal.settings.playbooks.iter().filter(|playbook| playbook.proof == PlaybookProof::Harmless);
+    let harmless = harmless.map(|playbook| playbook.name.clone()).collect();
+    let mut printer = RehearsalPrinter {
+        is_text: args.output == OutputFormat::Text,
+        command_prefix: format!("defib --config {}", shell_quote(&dir.config_path())),
+        timeline: (!args.all).then(|| TimelineBuilder::new(harmless, args.holds)),
         lines: Vec::new(),
-        proposed: None,
+        pending_proposal: None,
         verdict: None,
     };
-    for line in title(rehearsal, folder) {
-        printer.raw(&line);
+    for line in render_header(rehearsal, dir) {
+        printer.print_raw(&line);
     }
-    let runtime = match runtime() {
+    let runtime = match build_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    let ended = runtime.block_on(rehearsal::rehearse(rehearsal.clone(), |at, told| match told {
-        Told::Listening(address) => {
-            printer.raw(&format!("       the dashboard: http://{address}/ (it says that it is a model, too)"));
+    let result = runtime.block_on(rehearsal::run_rehearsal(rehearsal.clone(), |at, event| match event {
+        RehearsalEvent::Listening(address) => {
+            printer.print_raw(&format!("       the dashboard: http://{address}/ (it says that it is a model, too)"));
         }
-        Told::Over(played) => printer.verdict = Some(printer.end(rehearsal, played, folder)),
-        Told::Proposed(run) => printer.proposed = Some(run.to_owned()),
-        told => printer.take(at, told),
+        RehearsalEvent::Finished(played) => printer.verdict = Some(printer.finish(rehearsal, played, dir)),
+        RehearsalEvent::Proposed(run) => printer.pending_proposal = Some(run.to_owned()),
+        event => printer.handle_event(at, event),
     }));
     runtime.shutdown_timeout(std::time::Duration::from_millis(100));
-    if let Err(error) = ended {
-        complain(&error);
-        return Exit::Misuse;
+    if let Err(error) = result {
+        print_error_chain(&error);
+        return CliExit::UsageError;
     }
-    let Some(verdict) = printer.verdict else { return Exit::CannotTell };
-    let kept = typed.journal.is_some();
-    if kept && typed.output == Output::Text {
-        let config = quoted(&folder.config());
-        show(&format!("\nNEXT   defib --config {config} report"));
-        show(&format!("       defib --config {config} history"));
+    let Some(verdict) = printer.verdict else { return CliExit::Unknown };
+    let keeps_journal = args.journal.is_some();
+    if keeps_journal && args.output == OutputFormat::Text {
+        let config = shell_quote(&dir.config_path());
+        print_styled(&format!("\nNEXT   defib --config {config} report"));
+        print_styled(&format!("       defib --config {config} history"));
     }
-    if typed.output == Output::Json {
+    if args.output == OutputFormat::Json {
         let mut value = json!({
             "version": crate::api::API_VERSION, "model": true, "story": rehearsal.story.name, "seed": rehearsal.seed,
             "mode": rehearsal.settings.mode.to_string(), "lines": printer.lines, "verdict": verdict,
         });
-        if let Some(fields) = value.as_object_mut().filter(|_| kept) {
-            fields.insert("journal".to_owned(), json!(folder.path.display().to_string()));
+        if let Some(fields) = value.as_object_mut().filter(|_| keeps_journal) {
+            fields.insert("journal".to_owned(), json!(dir.path.display().to_string()));
         }
-        return out_json(&value).max(verdict.exit());
+        return print_json(&value).max(verdict.exit_code());
     }
-    verdict.exit()
+    verdict.exit_code()
 }
 
-fn judge(rehearsal: &Rehearsal, played: &Played) -> Verdict {
-    // The same story with the same seed, but without actions. The difference shows the effect of defib.
-    let alone = rehearsal::alone(&rehearsal.story, rehearsal.seed);
-    Verdict::of(&rehearsal.story, rehearsal.settings.mode, played, &alone)
+fn evaluate_rehearsal(rehearsal: &RehearsalConfig, played: &RehearsalResult) -> RehearsalVerdict {
+    // The baseline is the same story and seed without actions. The difference is the effect of defib.
+    let baseline = rehearsal::simulate_baseline(&rehearsal.story, rehearsal.seed);
+    RehearsalVerdict::new(&rehearsal.story, rehearsal.settings.mode, played, &baseline)
 }
 
 /// Prints the rehearsal as it happens, and collects the lines for the JSON.
-struct Printer {
-    text: bool,
-    /// How to call `defib` for this rehearsal.
-    defib: String,
-    /// None: every line is shown as it is in the journal.
+struct RehearsalPrinter {
+    is_text: bool,
+    /// How to call `command_prefix` for this rehearsal.
+    command_prefix: String,
+    /// `None` with `--all`: every journal line is printed as it is.
     timeline: Option<TimelineBuilder>,
     lines: Vec<serde_json::Value>,
-    /// The run that waits for an approval, until its record comes.
-    proposed: Option<String>,
-    verdict: Option<Verdict>,
+    /// The run that awaits approval, until its record arrives.
+    pending_proposal: Option<String>,
+    verdict: Option<RehearsalVerdict>,
 }
 
-impl Printer {
-    /// Takes one event: as a story for people, line by line for programs and with `--all`.
-    fn take(&mut self, at: UnixMs, told: Told<'_>) {
-        if let Told::Record(record) = told
-            && let RecordBody::Announced(one) = &record.body
-            && self.text
-            && self.proposed.take_if(|run| *run == one.run).is_some()
+impl RehearsalPrinter {
+    /// Handles one event: as a narrative timeline for text output, line by line for JSON and `--all`.
+    fn handle_event(&mut self, at: UnixMs, event: RehearsalEvent<'_>) {
+        if let RehearsalEvent::Record(record) = event
+            && let RecordBody::Announced(announcement) = &record.body
+            && self.is_text
+            && self.pending_proposal.take_if(|run| *run == announcement.run).is_some()
         {
-            return self.ask(at, &one.run, &format!("{} on {}", one.playbook, one.node));
+            return self.prompt_approval(
+                at,
+                &announcement.run,
+                &format!("{} on {}", announcement.playbook, announcement.node),
+            );
         }
-        if let Some(timeline) = self.timeline.as_mut().filter(|_| self.text) {
-            match told {
-                Told::Cue(cue) => timeline.on_cue(at, cue.injects, &cue.text),
-                Told::Model(ModelEvent::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
-                Told::Model(ModelEvent::Quorum(leader)) => timeline.on_quorum(at, leader.as_deref()),
-                Told::Model(ModelEvent::BackOff(node, wait)) => timeline.on_backoff(at, node, *wait),
-                Told::Record(record) => timeline.record(record),
-                Told::Deed(_) | Told::Listening(_) | Told::Proposed(_) | Told::Over(_) => {}
+        if let Some(timeline) = self.timeline.as_mut().filter(|_| self.is_text) {
+            match event {
+                RehearsalEvent::Cue(cue) => timeline.on_cue(at, cue.injects, &cue.text),
+                RehearsalEvent::ModelChange(ModelEvent::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
+                RehearsalEvent::ModelChange(ModelEvent::Quorum(leader)) => timeline.on_quorum(at, leader.as_deref()),
+                RehearsalEvent::ModelChange(ModelEvent::BackOff(node, wait)) => timeline.on_backoff(at, node, *wait),
+                RehearsalEvent::Record(record) => timeline.record(record),
+                RehearsalEvent::Action(_)
+                | RehearsalEvent::Listening(_)
+                | RehearsalEvent::Proposed(_)
+                | RehearsalEvent::Finished(_) => {}
             }
             let ready = timeline.drain_settled(at);
-            return ready.iter().for_each(|one| sentence(one, &self.defib));
+            return ready.iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
         }
-        match told {
-            Told::Cue(cue) => self.say(at, "model", &cue.to_string()),
-            Told::Deed(text) => self.say(at, "model", text),
-            Told::Model(seen) => self.say(at, "model", &seen.to_string()),
-            Told::Record(record) => {
+        match event {
+            RehearsalEvent::Cue(cue) => self.emit_line(at, "model", &cue.to_string()),
+            RehearsalEvent::Action(text) => self.emit_line(at, "model", text),
+            RehearsalEvent::ModelChange(change) => self.emit_line(at, "model", &change.to_string()),
+            RehearsalEvent::Record(record) => {
                 if let Some(line) = line::from_body(&record.body) {
-                    self.say(UnixMs(record.at_ms), "defib", &line.to_string());
+                    self.emit_line(UnixMs(record.at_ms), "defib", &line.to_string());
                 }
             }
-            Told::Listening(_) | Told::Proposed(_) | Told::Over(_) => {}
+            RehearsalEvent::Listening(_) | RehearsalEvent::Proposed(_) | RehearsalEvent::Finished(_) => {}
         }
     }
 
-    /// Asks for an approval at once, with a command that is never wrapped.
-    fn ask(&mut self, at: UnixMs, run: &str, what: &str) {
-        self.timeline.iter_mut().flat_map(TimelineBuilder::drain_all).for_each(|one| sentence(&one, &self.defib));
-        let line =
-            format!("{}  defib    proposes {what}, and waits for you. Type this in a second terminal:", when(at));
-        wrap(&line, TEXT_AT, COLUMNS).iter().for_each(|line| show(line));
-        show(&format!("\n       {} approve {run}\n", self.defib));
+    /// Prints the approval prompt immediately. The command is never wrapped.
+    fn prompt_approval(&mut self, at: UnixMs, run: &str, proposal: &str) {
+        self.timeline
+            .iter_mut()
+            .flat_map(TimelineBuilder::drain_all)
+            .for_each(|entry| print_timeline_entry(&entry, &self.command_prefix));
+        let line = format!(
+            "{}  defib    proposes {proposal}, and waits for you. Type this in a second terminal:",
+            format_elapsed(at)
+        );
+        wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
+        print_styled(&format!("\n       {} approve {run}\n", self.command_prefix));
     }
 
-    /// Prints the verdict, and the commands for a rehearsal that goes on.
-    fn end(&mut self, rehearsal: &Rehearsal, played: &Played, folder: &Folder) -> Verdict {
-        let verdict = judge(rehearsal, played);
-        if let Some(timeline) = self.timeline.as_mut().filter(|_| self.text) {
-            timeline.drain_all().iter().for_each(|one| sentence(one, &self.defib));
-            let left_out = timeline.omitted;
-            self.raw(&format!("{:>9}  ({left_out} smaller events are not shown; --all shows them)", ""));
+    /// Prints the verdict and, with `--keep`, the commands to inspect the running rehearsal.
+    fn finish(
+        &mut self,
+        rehearsal: &RehearsalConfig,
+        played: &RehearsalResult,
+        dir: &RehearsalDir,
+    ) -> RehearsalVerdict {
+        let verdict = evaluate_rehearsal(rehearsal, played);
+        if let Some(timeline) = self.timeline.as_mut().filter(|_| self.is_text) {
+            timeline.drain_all().iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
+            let hidden = timeline.omitted;
+            self.print_raw(&format!("{:>9}  ({hidden} smaller events are not shown; --all shows them)", ""));
         }
-        // A model that has ended takes no commands, and its folder may be gone. The steps are then those for a cluster.
-        for line in verdict.lines(if rehearsal.keep { &self.defib } else { "defib" }) {
-            self.raw(&line);
+        // A finished simulation takes no commands, and its directory may be gone. Show the steps for a real cluster.
+        for line in verdict.render(if rehearsal.keep { &self.command_prefix } else { "defib" }) {
+            self.print_raw(&line);
         }
         if rehearsal.keep {
-            let config = quoted(&folder.config());
-            self.raw("\nMODEL  it goes on, a second a second, until Ctrl-C");
-            self.raw(&format!("       defib --config {config} top"));
-            self.raw(&format!("       defib --config {config} explain"));
-            self.raw(&format!("       defib --config {config} dashboard"));
+            let config = shell_quote(&dir.config_path());
+            self.print_raw("\nMODEL  it goes on, a second a second, until Ctrl-C");
+            self.print_raw(&format!("       defib --config {config} top"));
+            self.print_raw(&format!("       defib --config {config} explain"));
+            self.print_raw(&format!("       defib --config {config} dashboard"));
         }
         verdict
     }
 
-    fn raw(&self, line: &str) {
-        if self.text {
-            show(line);
+    fn print_raw(&self, line: &str) {
+        if self.is_text {
+            print_styled(line);
         }
     }
 
-    fn say(&mut self, at: UnixMs, who: &str, text: &str) {
-        if self.text {
-            let line = format!("{}  {who} | {text}", when(at));
-            wrap(&line, TEXT_AT, COLUMNS).iter().for_each(|line| show(line));
-        } else if self.lines.len() < LINES_MAX {
+    fn emit_line(&mut self, at: UnixMs, source: &str, text: &str) {
+        if self.is_text {
+            let line = format!("{}  {source} | {text}", format_elapsed(at));
+            wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
+        } else if self.lines.len() < MAX_JSON_LINES {
             let since = rehearsal::since_first_cue(at);
             let after_ms = since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
-            self.lines.push(json!({"after_ms": after_ms, "who": who, "text": text}));
+            self.lines.push(json!({"after_ms": after_ms, "who": source, "text": text}));
         }
     }
 }
 
-/// Prints a sentence of the story. A long sentence is wrapped.
-fn sentence(one: &TimelineEntry, defib: &str) {
-    let line = format!("{}  {:<7}  {}", when(one.at), one.actor, with_invocation(&one.text, defib));
-    wrap(&line, TEXT_AT, COLUMNS).iter().for_each(|line| show(line));
+fn print_timeline_entry(entry: &TimelineEntry, command_prefix: &str) {
+    let line =
+        format!("{}  {:<7}  {}", format_elapsed(entry.at), entry.actor, with_invocation(&entry.text, command_prefix));
+    wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
 }
 
-/// The time since the first fault.
-fn when(at: UnixMs) -> String {
+/// Formats the time since the first fault.
+fn format_elapsed(at: UnixMs) -> String {
     let since = rehearsal::since_first_cue(at);
     format!("{:>9}", since.map_or_else(|| "-".to_owned(), |since| format!("{:.1} s", since.as_secs_f64())))
 }
 
-fn title(rehearsal: &Rehearsal, folder: &Folder) -> Vec<String> {
+fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String> {
     let Scenario { name, description: about, .. } = &rehearsal.story;
     let speed =
         rehearsal.speed.map_or("as fast as it goes".to_owned(), |speed| format!("{speed} virtual seconds a second"));
@@ -414,69 +434,68 @@ fn title(rehearsal: &Rehearsal, folder: &Folder) -> Vec<String> {
         lines.push("       While defib waits for your approval, a second takes a second.".to_owned());
     }
     lines.push("       While it runs, you can type in a second terminal:".to_owned());
-    lines.push(format!("       defib --config {} top", quoted(&folder.config())));
+    lines.push(format!("       defib --config {} top", shell_quote(&dir.config_path())));
     lines.push("       Slower, and with files that stay:".to_owned());
     lines.push(format!("       defib rehearse {name} --speed 10 --journal DIR\n"));
     lines.push("The cluster is healthy at first. The first fault comes in a few seconds.\n".to_owned());
     lines
 }
 
-/// The folder of the journal and its configuration. A temporary folder is removed on drop.
-struct Folder {
+/// The directory of the journal and its configuration. A temporary directory is removed on drop.
+struct RehearsalDir {
     path: PathBuf,
-    own: bool,
+    is_temporary: bool,
 }
 
-impl Folder {
-    fn make(typed: &Typed, armed: &[String]) -> Result<Folder, String> {
-        let own = typed.journal.is_none();
-        let path = match &typed.journal {
+impl RehearsalDir {
+    fn create(args: &RehearseArgs, allowed: &[String]) -> Result<RehearsalDir, String> {
+        let is_temporary = args.journal.is_none();
+        let path = match &args.journal {
             Some(path) => std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?,
             None => std::env::temp_dir().join(format!("defib-rehearsal-{}", std::process::id())),
         };
-        let said = |error: std::io::Error| format!("cannot keep the journal in {}: {error}", path.display());
-        if !own && path.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        let to_message = |error: std::io::Error| format!("cannot keep the journal in {}: {error}", path.display());
+        if !is_temporary && path.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(format!("{} is not empty: a model's journal lies alone; name another folder", path.display()));
         }
-        std::fs::DirBuilder::new().recursive(!own).mode(0o700).create(&path).map_err(said)?;
-        let folder = Folder { path, own };
-        let text = configuration(typed, armed)?;
-        let said = |error: std::io::Error| format!("cannot write {}: {error}", folder.config().display());
-        private_files::write_atomic(&folder.config(), &text).map_err(said)?;
-        Ok(folder)
+        std::fs::DirBuilder::new().recursive(!is_temporary).mode(0o700).create(&path).map_err(to_message)?;
+        let dir = RehearsalDir { path, is_temporary };
+        let text = render_config(args, allowed)?;
+        let to_message = |error: std::io::Error| format!("cannot write {}: {error}", dir.config_path().display());
+        private_files::write_atomic(&dir.config_path(), &text).map_err(to_message)?;
+        Ok(dir)
     }
 
-    fn config(&self) -> PathBuf {
-        self.path.join(CONFIG)
+    fn config_path(&self) -> PathBuf {
+        self.path.join(CONFIG_FILE)
     }
 }
 
-impl Drop for Folder {
+impl Drop for RehearsalDir {
     fn drop(&mut self) {
-        if self.own {
+        if self.is_temporary {
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// The configuration with which `status`, `history` and `explain` find the model's journal and socket. It has no
-/// credentials.
-fn configuration(typed: &Typed, armed: &[String]) -> Result<String, String> {
-    let mode = OperatingMode::from(typed.mode);
+/// Renders the configuration through which `status`, `history` and `explain` find the simulation's journal and socket.
+/// It has no credentials.
+fn render_config(args: &RehearseArgs, allowed: &[String]) -> Result<String, String> {
+    let mode = OperatingMode::from(args.mode);
     let mut text = format!(
         "# Written by `defib rehearse`: the way to a model's journal, for status and history, and for explain while it goes on. Nothing in it is real.\n\
          mode: {mode}\njournal: .\n"
     );
-    if let Some(playbooks) = &typed.playbooks {
-        let whole =
-            |folder: &Path| std::path::absolute(folder).map_err(|error| format!("{}: {error}", folder.display()));
-        text.push_str(&format!("playbooks: {}\n", json!(whole(playbooks)?.display().to_string())));
+    if let Some(playbooks) = &args.playbooks {
+        let absolute = |dir: &Path| std::path::absolute(dir).map_err(|error| format!("{}: {error}", dir.display()));
+        text.push_str(&format!("playbooks: {}\n", json!(absolute(playbooks)?.display().to_string())));
     }
     let nodes: Vec<_> = (1..=3).map(|number| format!("{{ name: cp{number}, address: 192.0.2.{number} }}")).collect();
     text.push_str(&format!(
         "clusters:\n  - name: {}\n    vip: 192.0.2.100\n    arm-unproven: [{}]\n    nodes: [{}]\n",
         world::CLUSTER,
-        armed.join(", "),
+        allowed.join(", "),
         nodes.join(", ")
     ));
     Ok(text)

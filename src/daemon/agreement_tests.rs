@@ -1,4 +1,5 @@
-//! Every rehearsal, second by second: `status` with and without a daemon, the page, the messages and `report` agree.
+//! Checks, for each second of every rehearsal, that `status` with and without a daemon, the dashboard, the
+//! notifications and `report` agree.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,8 +16,8 @@ use defib_model::scenario::{self, Scenario};
 use defib_model::world::{self, CLUSTER, START_TIME, SimulatedWorld};
 
 use crate::api::{self, ClusterStateJson, FindingKeyJson, HealthLevel, StateContext, WatchedCluster};
-use crate::daemon::rehearsal::QUIET;
-use crate::driver::{Driver, Ports};
+use crate::daemon::rehearsal::QUIET_PERIOD;
+use crate::driver::{EngineDriver, EnginePorts};
 use crate::history::JournalHistory;
 use crate::hub::HubSettings;
 use crate::journal::{NewRecord, RecordBody, RecordRow, records};
@@ -27,62 +28,66 @@ use crate::report::{postmortem, status_screen};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What the engine asks for in a turn.
+/// Collects the engine's requests in one turn.
 #[derive(Default)]
-struct Asked {
+struct CapturingPorts {
     batches: Vec<JournalBatch>,
     probes: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepPermit>,
     states: StateRecorder,
 }
 
-impl Ports for Asked {
-    fn write(&mut self, batch: JournalBatch) {
+impl EnginePorts for CapturingPorts {
+    fn write_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
-    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.probes.push((target, kind));
     }
-    fn start(&mut self, step: StepPermit) {
+    fn start_step(&mut self, step: StepPermit) {
         self.steps.push(step);
     }
     fn route(&mut self, _: &ClusterId, _: defib_engine::route::ApiRoute) {}
-    fn publish(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
+    fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
         self.states.observe(cluster, status);
     }
 }
 
-fn watched() -> WatchedCluster {
-    let each = |before: &str| (1..=3).map(|number| format!("{before}{number}")).collect();
-    let (nodes, addresses, vip) = (each("cp"), each("192.0.2."), Some("192.0.2.100:6443".to_owned()));
+fn test_cluster() -> WatchedCluster {
+    let numbered = |prefix: &str| (1..=3).map(|number| format!("{prefix}{number}")).collect();
+    let (nodes, addresses, vip) = (numbered("cp"), numbered("192.0.2."), Some("192.0.2.100:6443".to_owned()));
     WatchedCluster { name: CLUSTER.to_owned(), nodes, addresses, vip, talos: true, ..WatchedCluster::default() }
 }
 
 /// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
 /// on the time, the engine's status and the number of rows.
-fn play(
+fn simulate(
     story: &Scenario,
     mode: OperatingMode,
     playbooks: &[Playbook],
 ) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
     let mut settings = world::model_settings(3, mode, playbooks.to_vec());
-    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::superseded_by(playbooks, one).is_none();
-    let armed = |name: &String| playbooks.iter().filter(runs).any(|one| one.name == *name);
-    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(armed));
+    let is_allowed =
+        |candidate: &&Playbook| !candidate.is_manual_only() && playbook::superseded_by(playbooks, candidate).is_none();
+    let allows = |name: &String| playbooks.iter().filter(is_allowed).any(|candidate| candidate.name == *name);
+    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(allows));
     if story.on_hypervisor.is_some() {
         world::enable_hypervisor_probes(&mut settings);
     }
-    let settled = HubSettings { mode, clusters: vec![watched()], simulated: true, ..HubSettings::default() };
-    let at = |mono: MonotonicTime| ClockReading { mono, wall: START_TIME.after(mono.since(MonotonicTime(0))) };
-    let (first, mut second) = (MonotonicTime(0) + QUIET, MonotonicTime(10_000));
+    let settled = HubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..HubSettings::default() };
+    let clock_at = |mono: MonotonicTime| ClockReading { mono, wall: START_TIME.after(mono.since(MonotonicTime(0))) };
+    let (first_fault, mut next_second) = (MonotonicTime(0) + QUIET_PERIOD, MonotonicTime(10_000));
     let mut world = SimulatedWorld::new(&settings, story.build_model(1), 1);
-    let mut driver = Driver::new(&settings, &SavedState::default(), at(second), Asked::default());
+    let mut driver =
+        EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingPorts::default());
     let (mut cues, mut wake, mut served_for) = (story.events.iter().peekable(), None, 0);
     let (mut rows, mut seconds) = (Vec::<NewRecord>::new(), Vec::new());
-    let mut now = at(second);
+    let mut now = clock_at(next_second);
     loop {
-        now = at([world.next_event_at(), wake].into_iter().flatten().fold(second, MonotonicTime::min).max(now.mono));
-        while let Some(cue) = cues.next_if(|cue| first + cue.at <= now.mono) {
+        now = clock_at(
+            [world.next_event_at(), wake].into_iter().flatten().fold(next_second, MonotonicTime::min).max(now.mono),
+        );
+        while let Some(cue) = cues.next_if(|cue| first_fault + cue.at <= now.mono) {
             for fault in &cue.faults {
                 if cue.injects {
                     world.model.inject(fault)
@@ -93,86 +98,97 @@ fn play(
         }
         let mut events = world.advance(now.mono, true);
         let health = ObserverHealth { timer_lag: Duration::ZERO, pause_file: None };
-        events.extend((now.mono == second).then_some(EngineEvent::ObserverHealth(health)));
-        wake = driver.turn(events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
-        let Asked { batches, probes, steps, states } = &mut driver.ports;
+        events.extend((now.mono == next_second).then_some(EngineEvent::ObserverHealth(health)));
+        wake = driver.run_turn(events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
+        let CapturingPorts { batches, probes, steps, states } = &mut driver.ports;
         for batch in batches.drain(..) {
             rows.extend(records::to_write_batch(&batch, None).records);
-            let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
-            world.emit(Duration::from_millis(2), stored);
+            let stored_event = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
+            world.emit(Duration::from_millis(2), stored_event);
         }
         rows.extend(states.take_due_records(&settled, now));
         probes.drain(..).for_each(|(target, kind)| world.request_probe(&target, kind));
         steps.drain(..).for_each(|step| drop(world.start_step(&step)));
-        if now.mono < second {
+        if now.mono < next_second {
             continue;
         }
-        second = second + SECOND;
-        let Some(status) = driver.status(&CLUSTER.to_owned()).filter(|_| now.mono >= first) else { continue };
+        next_second = next_second + SECOND;
+        let Some(status) = driver.status(&CLUSTER.to_owned()).filter(|_| now.mono >= first_fault) else { continue };
         seconds.push((now, status.clone(), rows.len()));
-        let after = now.mono.since(first + story.duration()).as_secs();
+        let after = now.mono.since(first_fault + story.duration()).as_secs();
         served_for = if after > 0 && world.model.accepts_writes() { served_for + 1 } else { 0 };
         if served_for > 30 && status.run.is_none() && (!status.has_failure() || after >= 360) || after >= 1_200 {
             break;
         }
     }
-    let stored = |(seq, record): (i64, NewRecord)| {
+    let to_row = |(seq, record): (i64, NewRecord)| {
         let (kind, json) = record.body.to_columns().unwrap();
         RecordRow::from_columns(seq, record.at_ms, &record.cluster, &kind, json)
     };
-    ((1..).zip(rows).map(stored).collect(), seconds)
+    ((1..).zip(rows).map(to_row).collect(), seconds)
 }
 
-/// Words without their layout.
-fn flat(text: &str) -> String {
+/// Collapses whitespace.
+fn collapse_whitespace(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// What a person reads on a page.
-fn text_of(page: &str) -> String {
+/// Returns the visible text of an HTML page.
+fn html_text(page: &str) -> String {
     let text = page.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text));
     String::from_iter(text).replace("&#39;", "'").replace("&quot;", "\"")
 }
 
-/// The terminal and the page have the same first line and the same cells, and the journal has them, too.
-fn screens_agree(live: &ClusterStateJson, folded: &ClusterStateJson, when: &str) {
-    let terminal = |state| flat(&status_screen::render_status(state, &[], "defib", usize::MAX).join("\n"));
-    let (with, without) = (terminal(live), terminal(folded));
-    let page = flat(&text_of(&crate::web::page_of_state(&watched(), live)));
+/// Asserts that the terminal, the dashboard and the journal give the same headline and cells.
+fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson, context: &str) {
+    let render = |state| collapse_whitespace(&status_screen::render_status(state, &[], "defib", usize::MAX).join("\n"));
+    let (with_daemon, without_daemon) = (render(live), render(from_journal));
+    let page = collapse_whitespace(&html_text(&crate::web::page_of_state(&test_cluster(), live)));
     let level = live.headline.state;
     let (shown_level, title, sentence) = live.headline.summary();
-    let first = flat(&format!("{} {title} {sentence}", shown_level.symbol()));
-    assert!(page.contains(&first) && with.contains(&flat(sentence)), "{when}: {first}\n{page}\n{with}");
+    let first = collapse_whitespace(&format!("{} {title} {sentence}", shown_level.symbol()));
+    assert!(
+        page.contains(&first) && with_daemon.contains(&collapse_whitespace(sentence)),
+        "{context}: {first}\n{page}\n{with_daemon}"
+    );
     // Two lines of the screen are about the daemon.
     let screen = status_screen::render_status(live, &[], "defib", 22);
-    assert!(crate::report::terminal_rows(&screen) <= 22, "{when}:\n{}", screen.join("\n"));
-    let first_lines = live.headline.affected.iter().chain(&live.headline.next_steps);
-    // As a shell reads a command that is continued.
-    let shown = flat(&screen.join("\n").replace("\\\n", ""));
-    assert!(first_lines.into_iter().all(|text| shown.contains(&flat(text))), "{when}: {screen:#?}");
-    assert_eq!(live.headline.affected.is_some(), level != HealthLevel::Healthy, "{when}");
-    // Their reasons have figures, which are those of the row's own moment.
+    assert!(crate::report::terminal_rows(&screen) <= 22, "{context}:\n{}", screen.join("\n"));
+    let essentials = live.headline.affected.iter().chain(&live.headline.next_steps);
+    // Join continued lines as a shell does.
+    let shown = collapse_whitespace(&screen.join("\n").replace("\\\n", ""));
+    assert!(essentials.into_iter().all(|text| shown.contains(&collapse_whitespace(text))), "{context}: {screen:#?}");
+    assert_eq!(live.headline.affected.is_some(), level != HealthLevel::Healthy, "{context}");
+    // Ignore numbers in the reasons: they date from the time of the journal row.
     let playbooks = |screen: &str| {
         let lines = screen.split_once("PLAYBOOKS").map_or("", |(_, lines)| lines);
         let words = lines.split([' ', '(']).filter(|word| !word.starts_with(|first: char| first.is_ascii_digit()));
         words.collect::<Vec<_>>().join(" ")
     };
-    assert_eq!(playbooks(&with), playbooks(&without), "{when}");
-    assert_eq!((live.layers(), live.effects()), (folded.layers(), folded.effects()), "{when}");
+    assert_eq!(playbooks(&with_daemon), playbooks(&without_daemon), "{context}");
+    assert_eq!((live.layers(), live.effects()), (from_journal.layers(), from_journal.effects()), "{context}");
     for layer in live.layers() {
         let cells: Vec<String> = live.nodes.iter().map(|node| live.cell(layer, node).to_string()).collect();
-        assert!(page.contains(&format!("{}{}", layer.name(), cells.concat())), "{when}: {cells:?}\n{page}");
+        assert!(page.contains(&format!("{}{}", layer.name(), cells.concat())), "{context}: {cells:?}\n{page}");
         let row = format!("{} {}", layer.name(), cells.join(" "));
-        let shown = with.contains(&row) && without.contains(&row);
-        assert!(shown || matches!(level, HealthLevel::Healthy | HealthLevel::Risk), "{when}: {row}\n{with}\n{without}");
+        let shown = with_daemon.contains(&row) && without_daemon.contains(&row);
+        assert!(
+            shown || matches!(level, HealthLevel::Healthy | HealthLevel::Risk),
+            "{context}: {row}\n{with_daemon}\n{without_daemon}"
+        );
     }
 }
 
-/// While an incident is at its worst, `report` names the root that `status` names. Later it names one that `status`
-/// has named.
-fn report_agrees(rows: &[RecordRow], status: &ClusterStatus, (mode, now): (OperatingMode, ClockReading), when: &str) {
+/// While an incident is at its worst, `report` must name the same root cause as `status`. Later it must name one that
+/// `status` named before.
+fn assert_report_agrees(
+    rows: &[RecordRow],
+    status: &ClusterStatus,
+    (mode, now): (OperatingMode, ClockReading),
+    context: &str,
+) {
     let Some(incident) = status.worst_incident() else { return };
-    let (watched, harmless) = (watched(), BTreeSet::new());
+    let (watched, harmless) = (test_cluster(), BTreeSet::new());
     let source = postmortem::PostmortemInput {
         context: watched.text_context(mode),
         incident: &incident.id,
@@ -187,52 +203,60 @@ fn report_agrees(rows: &[RecordRow], status: &ClusterStatus, (mode, now): (Opera
     // The journal gets an incident after five seconds.
     let Some(report) = postmortem::build_postmortem(source) else { return };
     let (level, root) = (HealthLevel::from_status(status), status.root_cause().map(FindingKeyJson::from));
-    assert!(report.worst_level >= level || report.ended_ms.is_some(), "{when}: {level} is not in {report:#?}");
-    let named = |row: &RecordRow| matches!(&row.body, RecordBody::State(one) if one.root.as_ref().map(FindingKeyJson::from) == report.root);
-    let past_its_worst = level < report.worst_level && rows.iter().any(named);
-    assert!(report.root == root || past_its_worst, "{when}: status has {root:?}, report {:?}", report.root);
+    assert!(report.worst_level >= level || report.ended_ms.is_some(), "{context}: {level} is not in {report:#?}");
+    let has_report_root = |row: &RecordRow| matches!(&row.body, RecordBody::State(state) if state.root.as_ref().map(FindingKeyJson::from) == report.root);
+    let past_its_worst = level < report.worst_level && rows.iter().any(has_report_root);
+    assert!(report.root == root || past_its_worst, "{context}: status has {root:?}, report {:?}", report.root);
 }
 
-fn agrees(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
-    let (rows, seconds) = play(story, mode, playbooks);
-    let watched = watched();
-    let about = watched.text_context(mode);
-    let (mut past, mut thread, mut taken) = (JournalHistory::default(), NotificationThread::default(), 0);
+fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
+    let (rows, seconds) = simulate(story, mode, playbooks);
+    let watched = test_cluster();
+    let cluster_info = watched.text_context(mode);
+    let (mut history, mut thread, mut consumed) = (JournalHistory::default(), NotificationThread::default(), 0);
     let (mut live, mut written, mut reported) = (api::build_cluster_state(StateContext::default(), None), None, None);
-    for (now, mut status, upto) in seconds {
-        let when = format!("{} in mode {mode} at {:?}", story.name, now.mono.since(MonotonicTime(0) + QUIET));
+    for (now, mut status, row_count) in seconds {
+        let context = format!("{} in mode {mode} at {:?}", story.name, now.mono.since(MonotonicTime(0) + QUIET_PERIOD));
         let at = i64::try_from(now.mono.0).unwrap();
-        for row in &rows[std::mem::replace(&mut taken, upto)..upto] {
-            thread.apply_record(&row.body, past.apply_row(row), at, at);
+        for row in &rows[std::mem::replace(&mut consumed, row_count)..row_count] {
+            thread.apply_record(&row.body, history.apply_row(row), at, at);
         }
-        let cluster = past.cluster(CLUSTER);
+        let cluster = history.cluster(CLUSTER);
         let (row, shown) = cluster.last_state.clone().unwrap();
-        // Screens and reports take long to make. So they are compared when the state has changed.
+        // Rendering is slow, so compare screens and reports only when the state changes.
         if written.replace(row.seq) != Some(row.seq) {
-            live = api::build_cluster_state(StateContext::without_daemon(about, now), Some(&status));
-            screens_agree(&live, &cluster.state_at(about, true, now.wall.0), &when);
+            live = api::build_cluster_state(StateContext::without_daemon(cluster_info, now), Some(&status));
+            assert_screens_agree(&live, &cluster.state_at(cluster_info, true, now.wall.0), &context);
         }
         let cause = (shown.state.clone(), shown.incident.clone(), shown.root.clone(), cluster.incident_rows.len());
         if reported.replace(cause.clone()) != Some(cause) {
-            report_agrees(&rows[..upto], &status, (mode, now), &when);
+            assert_report_agrees(&rows[..row_count], &status, (mode, now), &context);
         }
         (status.decisions, status.run) = (Vec::new(), None);
-        let (is, root) = (api::build_headline(about, Some(&status)), status.root_cause().map(FindingKeyJson::from));
-        assert_eq!((is.state.name(), &root), (&*shown.state, &shown.root.as_ref().map(FindingKeyJson::from)), "{when}");
-        // The reason why something is unknown has figures.
-        assert!(is.sentence == shown.summary || is.state == HealthLevel::Unknown, "{when}: {is:#?} {shown:#?}");
+        let (headline, root) =
+            (api::build_headline(cluster_info, Some(&status)), status.root_cause().map(FindingKeyJson::from));
         assert_eq!(
-            (is.other_problems, is.affected, is.confidence),
+            (headline.state.name(), &root),
+            (&*shown.state, &shown.root.as_ref().map(FindingKeyJson::from)),
+            "{context}"
+        );
+        // The reason for an unknown state contains changing numbers.
+        assert!(
+            headline.sentence == shown.summary || headline.state == HealthLevel::Unknown,
+            "{context}: {headline:#?} {shown:#?}"
+        );
+        assert_eq!(
+            (headline.other_problems, headline.affected, headline.confidence),
             (shown.other_causes, shown.affected, shown.confidence),
-            "{when}"
+            "{context}"
         );
         if let Some(message) = thread.poll_notice(&live, now, &[]) {
             assert_eq!(
                 (&*message.state, message.root.as_ref().map(FindingKeyJson::from)),
-                (is.state.name(), root),
-                "{when}"
+                (headline.state.name(), root),
+                "{context}"
             );
-            assert!(message.text.contains(&live.headline.sentence), "{when}: {}", message.text);
+            assert!(message.text.contains(&live.headline.sentence), "{context}: {}", message.text);
         }
     }
 }
@@ -245,7 +269,8 @@ fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
     assert!(plays.len() > 40);
     // Each failure prints its message, and the other stories are still played.
     let fails = |(story, mode): &&(Scenario, OperatingMode)| {
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| agrees(story, *mode, &playbooks))).is_err()
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(story, *mode, &playbooks)))
+            .is_err()
     };
     assert_eq!(plays.iter().filter(fails).map(|(story, _)| &story.name).collect::<Vec<_>>(), [""; 0]);
 }

@@ -1,8 +1,8 @@
-//! Takes scheduled snapshots of etcd, beside the loop.
+//! Takes scheduled etcd snapshots in background tasks.
 //!
-//! One snapshot runs at a time, for all clusters together, from a follower that has every entry. A snapshot only reads,
-//! but it slows the member down. So none is taken while the cluster has an outage or a run is under way. A failed
-//! snapshot is tried again later, and the finding `backup-failed` reports it. Left out: restoring.
+//! One snapshot runs at a time across all clusters, from a follower that has every entry. A snapshot is read-only but
+//! slows the member down, so none is taken during an outage or a run. A failed snapshot is retried later, and reported
+//! by the finding `backup-failed`. Does not restore snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,112 +19,120 @@ use crate::hub::StatusHub;
 use crate::sanitize::format_error_chain;
 use crate::snapshot::{self, SnapshotDirectory};
 
-/// How often it is checked whether a snapshot is due.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a failed snapshot. If the schedule is shorter, that is the wait.
 const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
-/// The timeout for a member's status.
-const ASK_WITHIN: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Takes the snapshots for these folders, one for every cluster with a schedule, for as long as `tasks` live.
-/// `turn` is locked during a snapshot of any cluster.
-pub(super) fn start<'a>(
+/// Spawns one task into `tasks` for each cluster with a snapshot schedule. `snapshot_lock` is locked during a snapshot
+/// of any cluster.
+pub(super) fn spawn_schedules<'a>(
     snapshot_folders: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
     clients: &Arc<FleetClients>,
-    (hub, turn): &(Arc<StatusHub>, Arc<Mutex<()>>),
+    (hub, snapshot_lock): &(Arc<StatusHub>, Arc<Mutex<()>>),
     clock: Clock,
     tasks: &mut JoinSet<()>,
 ) {
     for snapshots in snapshot_folders {
-        tasks.spawn(keep(Arc::clone(snapshots), Arc::clone(clients), Arc::clone(hub), clock, Arc::clone(turn)));
+        tasks.spawn(run_schedule(
+            Arc::clone(snapshots),
+            Arc::clone(clients),
+            Arc::clone(hub),
+            clock,
+            Arc::clone(snapshot_lock),
+        ));
     }
 }
 
-async fn keep(
+async fn run_schedule(
     snapshots: Arc<SnapshotDirectory>,
     clients: Arc<FleetClients>,
     hub: Arc<StatusHub>,
     clock: Clock,
-    turn: Arc<Mutex<()>>,
+    snapshot_lock: Arc<Mutex<()>>,
 ) {
     let retry_after = RETRY_AFTER.min(snapshots.interval());
     let mut failed_at = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let waits = failed_at.is_some_and(|at| clock.tick().since(at) < retry_after);
-        if waits || !is_quiet(&hub, snapshots.cluster()) {
+        tokio::time::sleep(DUE_CHECK_INTERVAL).await;
+        let backing_off = failed_at.is_some_and(|at| clock.tick().since(at) < retry_after);
+        if backing_off || !is_quiet(&hub, snapshots.cluster()) {
             continue;
         }
-        let own = Arc::clone(&snapshots);
-        let ended = match off_loop(move || own.read_facts().map_err(|error| unusable(&own, &error))).await {
-            Ok(kept) if !is_due(&kept, clock.now().wall) => continue,
+        let dir = Arc::clone(&snapshots);
+        let result = match run_blocking(move || dir.read_facts().map_err(|error| dir_error_message(&dir, &error))).await
+        {
+            Ok(existing) if !is_due(&existing, clock.now().wall) => continue,
             Ok(_) => {
-                let _turn = turn.lock().await;
-                take(&snapshots, &clients.etcd_members(snapshots.cluster()), clock.now().wall).await
+                let _guard = snapshot_lock.lock().await;
+                take_snapshot(&snapshots, &clients.etcd_members(snapshots.cluster()), clock.now().wall).await
             }
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         };
         let cluster = snapshots.cluster();
-        match ended {
+        match result {
             Ok(text) => {
                 tracing::info!(cluster, "snapshot: {text}");
                 snapshots.record_result(None);
                 failed_at = None;
             }
-            Err(why) => {
-                tracing::warn!(cluster, "no snapshot: {why}");
-                snapshots.record_result(Some(why));
+            Err(reason) => {
+                tracing::warn!(cluster, "no snapshot: {reason}");
+                snapshots.record_result(Some(reason));
                 failed_at = Some(clock.tick());
             }
         }
     }
 }
 
-/// The cluster has no outage, and no run is under way. A cluster without a status yet is not quiet.
+/// Returns whether the cluster has no outage and no active run. False until its first status.
 fn is_quiet(hub: &StatusHub, cluster: &str) -> bool {
     hub.latest(cluster).1.is_some_and(|status| !status.has_failure() && status.run.is_none())
 }
 
-/// If the clock was set back, the newest snapshot lies in the future. It then counts as new, so that not every check
-/// takes another one.
-fn is_due(kept: &SnapshotStatus, now: UnixMs) -> bool {
-    kept.newest.is_none_or(|newest| now.since(newest.taken_at) >= kept.interval)
+/// A snapshot dated in the future, after the clock was set back, counts as recent. Otherwise every check would take
+/// another one.
+fn is_due(existing: &SnapshotStatus, now: UnixMs) -> bool {
+    existing.newest.is_none_or(|newest| now.since(newest.taken_at) >= existing.interval)
 }
 
-async fn take(
+async fn take_snapshot(
     snapshots: &Arc<SnapshotDirectory>,
     members: &[(String, Arc<EtcdMemberClient>)],
     now: UnixMs,
 ) -> Result<String, String> {
-    let mut asked: Vec<(&String, &Arc<EtcdMemberClient>, EtcdStatus)> = Vec::new();
-    let mut mute = Vec::new();
+    let mut responding: Vec<(&String, &Arc<EtcdMemberClient>, EtcdStatus)> = Vec::new();
+    let mut unresponsive = Vec::new();
     for (name, member) in members {
-        match member.status(ASK_WITHIN).await {
-            Ok(status) => asked.push((name, member, status)),
-            Err(trouble) => mute.push(format!("{name}: {trouble}")),
+        match member.status(STATUS_TIMEOUT).await {
+            Ok(status) => responding.push((name, member, status)),
+            Err(error) => unresponsive.push(format!("{name}: {error}")),
         }
     }
-    let statuses: Vec<&EtcdStatus> = asked.iter().map(|(_, _, status)| status).collect();
-    let source = snapshot::select_source_member(&statuses).and_then(|at| asked.get(at));
+    let statuses: Vec<&EtcdStatus> = responding.iter().map(|(_, _, status)| status).collect();
+    let source = snapshot::select_source_member(&statuses).and_then(|index| responding.get(index));
     let Some((name, member, _)) = source else {
-        let why = if mute.is_empty() { String::new() } else { format!(" ({})", mute.join("; ")) };
-        return Err(format!("no member of etcd can give one{why}"));
+        let reason = if unresponsive.is_empty() { String::new() } else { format!(" ({})", unresponsive.join("; ")) };
+        return Err(format!("no member of etcd can give one{reason}"));
     };
-    let own = Arc::clone(snapshots);
-    let file = off_loop(move || own.prepare_next_path(now).map_err(|error| unusable(&own, &error))).await?;
+    let dir = Arc::clone(snapshots);
+    let file =
+        run_blocking(move || dir.prepare_next_path(now).map_err(|error| dir_error_message(&dir, &error))).await?;
     let saved = snapshot::save_snapshot(member, &file).await.map_err(|error| format_error_chain(&error))?;
-    let own = Arc::clone(snapshots);
-    let went = off_loop(move || own.prune().map_err(|error| unusable(&own, &error))).await?;
-    let gone = if went == 0 { String::new() } else { format!("; {went} old ones are gone") };
-    Ok(format!("{} bytes of {name} in {}{gone}", saved.bytes, file.display()))
+    let dir = Arc::clone(snapshots);
+    let pruned = run_blocking(move || dir.prune().map_err(|error| dir_error_message(&dir, &error))).await?;
+    let pruned_note = if pruned == 0 { String::new() } else { format!("; {pruned} old ones are gone") };
+    Ok(format!("{} bytes of {name} in {}{pruned_note}", saved.bytes, file.display()))
 }
 
-fn unusable(snapshots: &SnapshotDirectory, error: &std::io::Error) -> String {
+fn dir_error_message(snapshots: &SnapshotDirectory, error: &std::io::Error) -> String {
     format!("{}: {error}", AsRef::<std::path::Path>::as_ref(snapshots).display())
 }
 
 /// The disk may be slow, and must not block the loop.
-async fn off_loop<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
@@ -135,13 +143,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_is_due_when_there_is_none_or_the_newest_is_as_old_as_the_schedule() {
-        let kept = |at: Option<i64>| SnapshotStatus {
+    fn snapshot_is_due_when_missing_or_as_old_as_the_interval() {
+        let snapshots = |at: Option<i64>| SnapshotStatus {
             interval: Duration::from_secs(60),
             newest: at.map(|at| SnapshotInfo { taken_at: UnixMs(at), bytes: 1 }),
             last_error: None,
         };
-        assert!(is_due(&kept(None), UnixMs(0)) && is_due(&kept(Some(0)), UnixMs(60_000)));
-        assert!(!is_due(&kept(Some(0)), UnixMs(59_999)) && !is_due(&kept(Some(1_000_000)), UnixMs(0)));
+        assert!(is_due(&snapshots(None), UnixMs(0)) && is_due(&snapshots(Some(0)), UnixMs(60_000)));
+        assert!(!is_due(&snapshots(Some(0)), UnixMs(59_999)) && !is_due(&snapshots(Some(1_000_000)), UnixMs(0)));
     }
 }

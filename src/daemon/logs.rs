@@ -1,5 +1,5 @@
-//! Receives the machines' logs on a thread of its own. Tells the receiver which node has which address, and has the
-//! lines around each incident kept.
+//! Receives machine logs on a dedicated thread. Keeps the receiver's address-to-node map current, and archives the
+//! lines around each incident.
 
 mod rename;
 
@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-pub(super) use self::rename::move_folders;
+pub(super) use self::rename::move_log_dirs;
 use super::DaemonError;
-use super::reload::Loaded;
-use super::thread::Thread;
+use super::reload::LoadedConfig;
+use super::thread::RuntimeThread;
 use crate::config::{ClusterConfig, Config};
 use crate::hub::StatusHub;
 use crate::journal::RecordBody;
@@ -20,74 +20,75 @@ use crate::logs::{ArchivedIncident, IncidentLogArchiver, LogDirectory, LogReceiv
 use crate::observe::worker_addresses;
 
 /// How often the addresses and the open incidents are looked up.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the thread, if `logs` is configured. `loaded`: the configuration, and every later one.
-pub(super) fn start(
-    mut loaded: watch::Receiver<Arc<Loaded>>,
+/// Starts the thread if `logs` is configured. `loaded` yields the current configuration and every reload.
+pub(super) fn spawn_log_thread(
+    mut loaded: watch::Receiver<Arc<LoadedConfig>>,
     hub: &Arc<StatusHub>,
-) -> Result<Option<Thread>, DaemonError> {
+) -> Result<Option<RuntimeThread>, DaemonError> {
     let first = Arc::clone(&loaded.borrow());
     let Some(logs) = first.config.logs else { return Ok(None) };
-    let (folder, senders, hub) =
+    let (log_dir, senders, hub) =
         (LogDirectory::in_journal_dir(&first.config.journal_dir), SenderRegistry::default(), Arc::clone(hub));
-    tell(&senders, &first.config, &hub);
+    update_senders(&senders, &first.config, &hub);
     let work = async move {
         let mut revision = 0;
         loop {
-            let keeper = IncidentLogArchiver::new(folder.clone(), logs.max_bytes);
-            let receives = tokio::spawn(LogReceiver::new(logs, folder.clone(), senders.clone(), hub.clock()).run());
-            let renames = follow(&mut loaded, (&hub, &mut revision), &senders, keeper).await;
-            receives.abort();
+            let archiver = IncidentLogArchiver::new(log_dir.clone(), logs.max_bytes);
+            let receiver_task =
+                tokio::spawn(LogReceiver::new(logs, log_dir.clone(), senders.clone(), hub.clock()).run());
+            let renames = archive_until_rename(&mut loaded, (&hub, &mut revision), &senders, archiver).await;
+            receiver_task.abort();
             let Some(renames) = renames else { return };
             // Senders connect again by themselves.
-            let _ = receives.await;
-            renames.iter().for_each(|heirs| move_folders(&folder, heirs));
-            tell(&senders, &Arc::clone(&loaded.borrow()).config, &hub);
+            let _ = receiver_task.await;
+            renames.iter().for_each(|successors| move_log_dirs(&log_dir, successors));
+            update_senders(&senders, &Arc::clone(&loaded.borrow()).config, &hub);
         }
     };
-    Thread::start("logs", work).map(Some).map_err(DaemonError::Logs)
+    RuntimeThread::start("logs", work).map(Some).map_err(DaemonError::LogsThread)
 }
 
 /// Runs until a reload renames a cluster or a node, and returns the renames after the hub's `revision`.
-async fn follow(
-    loaded: &mut watch::Receiver<Arc<Loaded>>,
+async fn archive_until_rename(
+    loaded: &mut watch::Receiver<Arc<LoadedConfig>>,
     (hub, revision): (&StatusHub, &mut u64),
     senders: &SenderRegistry,
-    mut keeper: IncidentLogArchiver,
+    mut archiver: IncidentLogArchiver,
 ) -> Option<Vec<SuccessorsBody>> {
     let (mut failed, mut current) = (false, Arc::clone(&loaded.borrow()));
     loop {
-        if let Ok(changed) = tokio::time::timeout(LOOK_EVERY, loaded.changed()).await {
+        if let Ok(changed) = tokio::time::timeout(REFRESH_INTERVAL, loaded.changed()).await {
             changed.ok()?;
             current = Arc::clone(&loaded.borrow());
             let mut renames = Vec::new();
             for (newest, record) in hub.records_after(*revision) {
                 *revision = newest;
-                if let RecordBody::Successors(heirs) = &record.body {
-                    renames.push(heirs.clone());
+                if let RecordBody::Successors(successors) = &record.body {
+                    renames.push(successors.clone());
                 }
             }
             if !renames.is_empty() {
                 return Some(renames);
             }
         }
-        tell(senders, &current.config, hub);
+        update_senders(senders, &current.config, hub);
         let open: Vec<ArchivedIncident> =
-            current.config.clusters.iter().flat_map(|cluster| incidents(cluster, hub)).collect();
+            current.config.clusters.iter().flat_map(|cluster| open_incidents(cluster, hub)).collect();
         let now_ms = hub.clock().now().wall.0;
-        // The first copy reads ten minutes of every node, and UDP does not wait for that.
-        let keeps = tokio::task::spawn_blocking(move || (keeper.archive(&open, now_ms), keeper));
-        let (kept, same) = keeps.await.ok()?;
-        if let (Err(error), false) = (&kept, failed) {
+        // The first copy reads ten minutes of logs per node, which must not block the UDP receiver.
+        let task = tokio::task::spawn_blocking(move || (archiver.archive(&open, now_ms), archiver));
+        let (result, returned) = task.await.ok()?;
+        if let (Err(error), false) = (&result, failed) {
             tracing::error!(%error, "the log lines of an incident cannot be kept");
         }
-        (keeper, failed) = (same, kept.is_err());
+        (archiver, failed) = (returned, result.is_err());
     }
 }
 
-/// Tells the receiver whose lines come from which address.
-fn tell(senders: &SenderRegistry, config: &Config, hub: &StatusHub) {
+/// Updates the receiver's map from source address to node.
+fn update_senders(senders: &SenderRegistry, config: &Config, hub: &StatusHub) {
     let nodes = config.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)));
     senders.set_configured(nodes.map(|(cluster, node)| (cluster.name.clone(), node.name.clone(), node.address)));
     let workers = |cluster: &ClusterConfig| {
@@ -101,7 +102,7 @@ fn tell(senders: &SenderRegistry, config: &Config, hub: &StatusHub) {
     senders.set_vip_holders(config.clusters.iter().filter_map(holder));
 }
 
-fn incidents(cluster: &ClusterConfig, hub: &StatusHub) -> Vec<ArchivedIncident> {
+fn open_incidents(cluster: &ClusterConfig, hub: &StatusHub) -> Vec<ArchivedIncident> {
     let incident = |id: &String| ArchivedIncident {
         cluster: cluster.name.clone(),
         id: id.clone(),

@@ -1,5 +1,5 @@
-//! Connects the engine to the journal, the hub, the terminal and the clusters. Each request of the engine is passed on,
-//! and no call waits.
+//! Connects the engine to the journal, the hub, the terminal and the clusters. Forwards each engine request without
+//! blocking.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use tokio::sync::{Notify, mpsc};
 
-use super::binding::Binding;
-use super::shutdown::Farewell;
-use super::systemd::Systemd;
-use super::uptime::Uptime;
-use super::{DaemonError, Outside};
+use super::constraints::ConstraintStore;
+use super::shutdown::ShutdownOutcomes;
+use super::systemd::SystemdNotifier;
+use super::uptime::UptimeCounter;
+use super::{ClusterBackend, DaemonError};
 use crate::api;
 use crate::clock::Clock;
-use crate::driver::Ports;
+use crate::driver::EnginePorts;
 use crate::hub::{HubSettings, PendingReplies, QueuedCommand, StatusHub};
 use crate::journal::body::TextBody;
 use crate::journal::recording::FlightRecorder;
@@ -32,207 +32,206 @@ use crate::report::layers;
 use crate::report::recorded::StateRecorder;
 use crate::sanitize::format_error_chain;
 
-/// Lines of the story that wait for the terminal. Further ones are not printed, but the journal has them all.
-pub(super) const STORY_MAX: usize = 1024;
+/// Records queued for printing. Further ones are dropped, but the journal has them all.
+pub(super) const PRINT_QUEUE_CAPACITY: usize = 1024;
 /// The states of the layers are written to the journal at most this often.
-const LAYERS_EVERY: Duration = Duration::from_secs(5);
+const LAYER_WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The ports of a program that keeps a journal and shows what it does.
-pub(super) struct Live<O> {
+/// The engine's ports in a running daemon or rehearsal.
+pub(super) struct DaemonPorts<O> {
     /// The journal, or why there is none.
     journal: Result<Arc<Journal>, String>,
     /// Notified when the journal was removed or replaced.
-    pub(super) taken: Arc<Notify>,
-    /// The number of batches that were sent to the journal. Each gets one answer.
-    pub(super) written: u64,
-    answers: mpsc::Sender<EngineEvent>,
-    pub(super) outside: O,
-    story: SyncSender<NewRecord>,
+    pub(super) journal_replaced: Arc<Notify>,
+    /// Each batch gets exactly one acknowledgement.
+    pub(super) batches_sent: u64,
+    ack_tx: mpsc::Sender<EngineEvent>,
+    pub(super) backend: O,
+    print_tx: SyncSender<NewRecord>,
     gauges: ClusterGauges,
     pub(super) hub: Arc<StatusHub>,
-    owed: PendingReplies,
+    pending_replies: PendingReplies,
     /// Intents without an outcome, by the step's id.
-    open: BTreeMap<String, Open>,
+    open_intents: BTreeMap<String, OpenIntent>,
     /// Every cluster's layers as they were last written to the journal.
-    levels: BTreeMap<ClusterId, RecordBody>,
+    written_layers: BTreeMap<ClusterId, RecordBody>,
     /// The layers that have changed since.
-    levels_changed: BTreeMap<ClusterId, RecordBody>,
-    levels_written_at: Option<MonotonicTime>,
-    uptime: Uptime,
+    changed_layers: BTreeMap<ClusterId, RecordBody>,
+    layers_written_at: Option<MonotonicTime>,
+    uptime: UptimeCounter,
     states: StateRecorder,
-    /// `None` without a journal: recordings lie beside it.
+    /// `None` without a journal, because recordings are stored next to it.
     pub(super) recorder: Option<FlightRecorder>,
-    pub(super) binding: Binding,
-    pub(super) systemd: Systemd,
+    pub(super) constraints: ConstraintStore,
+    pub(super) systemd: SystemdNotifier,
 }
 
 /// An intent without an outcome.
-struct Open {
+struct OpenIntent {
     cluster: ClusterId,
     run: String,
     action: String,
 }
 
-impl<O> Live<O> {
-    /// Makes the ports from the journal with the channel for its answers, the hub for readers, and the thread that
-    /// prints.
+impl<O> DaemonPorts<O> {
+    /// Creates the ports from the journal and its acknowledgement channel, the hub, and the printer thread's queue.
     pub(super) fn new(
-        (journal, answers): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
-        outside: O,
-        (hub, story): (Arc<StatusHub>, SyncSender<NewRecord>),
+        (journal, ack_tx): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
+        backend: O,
+        (hub, print_tx): (Arc<StatusHub>, SyncSender<NewRecord>),
         recorder: Option<FlightRecorder>,
-        binding: Binding,
-    ) -> Live<O> {
-        Live {
+        constraints: ConstraintStore,
+    ) -> DaemonPorts<O> {
+        DaemonPorts {
             journal,
-            taken: Arc::default(),
-            written: 0,
-            answers,
-            outside,
-            story,
+            journal_replaced: Arc::default(),
+            batches_sent: 0,
+            ack_tx,
+            backend,
+            print_tx,
             gauges: ClusterGauges::default(),
             hub,
-            owed: PendingReplies::default(),
-            open: BTreeMap::new(),
-            levels: BTreeMap::new(),
-            levels_changed: BTreeMap::new(),
-            levels_written_at: None,
-            uptime: Uptime::default(),
+            pending_replies: PendingReplies::default(),
+            open_intents: BTreeMap::new(),
+            written_layers: BTreeMap::new(),
+            changed_layers: BTreeMap::new(),
+            layers_written_at: None,
+            uptime: UptimeCounter::default(),
             states: StateRecorder::default(),
             recorder,
-            binding,
-            systemd: Systemd::default(),
+            constraints,
+            systemd: SystemdNotifier::default(),
         }
     }
 
-    pub(super) fn asked(&mut self, question: QueuedCommand) -> EngineEvent {
-        EngineEvent::CommandReceived(self.owed.register(question))
+    pub(super) fn accept_command(&mut self, command: QueuedCommand) -> EngineEvent {
+        EngineEvent::CommandReceived(self.pending_replies.register(command))
     }
 
-    pub(super) fn life(&self, body: RecordBody, clock: Clock) {
+    pub(super) fn log_lifecycle(&self, body: RecordBody, clock: Clock) {
         let record = records::process_record(body, clock.now().wall);
-        self.tell(&record);
+        self.broadcast(&record);
         self.append(WriteBatch { records: vec![record], ..WriteBatch::default() });
     }
 
-    /// Writes an event of the program itself to the journal, then calls `then` with the result.
-    pub(super) fn life_then(
+    /// Journals a daemon lifecycle event, then calls `on_written` with the result.
+    pub(super) fn log_lifecycle_then(
         &self,
         body: RecordBody,
         clock: Clock,
-        then: impl FnOnce(Result<(), String>) + Send + 'static,
+        on_written: impl FnOnce(Result<(), String>) + Send + 'static,
     ) {
         let record = records::process_record(body, clock.now().wall);
-        self.tell(&record);
+        self.broadcast(&record);
         match &self.journal {
-            Err(why) => then(Err(why.clone())),
+            Err(reason) => on_written(Err(reason.clone())),
             Ok(journal) => {
                 let batch = WriteBatch { records: vec![record], ..WriteBatch::default() };
-                journal.append(batch, move |result| then(result.map_err(|error| format_error_chain(&error))));
+                journal.append(batch, move |result| on_written(result.map_err(|error| format_error_chain(&error))));
             }
         }
     }
 
     /// Applies a new configuration: other clusters, or other settings for the same ones.
-    pub(super) fn settle(&mut self, settled: HubSettings) {
-        let watched = |cluster: &ClusterId| settled.clusters.iter().any(|one| one.name == *cluster);
-        self.gauges.retain_clusters(watched);
-        self.levels.retain(|cluster, _| watched(cluster));
-        self.levels_changed.retain(|cluster, _| watched(cluster));
-        // Before the journal learns of new names, so that these minutes follow them.
-        self.write_days(self.binding.turn, watched);
-        self.states.reconfigure(&settled);
-        self.hub.reconfigure(settled);
+    pub(super) fn reconfigure(&mut self, settings: HubSettings) {
+        let is_watched = |cluster: &ClusterId| settings.clusters.iter().any(|entry| entry.name == *cluster);
+        self.gauges.retain_clusters(is_watched);
+        self.written_layers.retain(|cluster, _| is_watched(cluster));
+        self.changed_layers.retain(|cluster, _| is_watched(cluster));
+        // Flush before the journal learns of renames, so that these minutes move to the new names.
+        self.flush_uptime(self.constraints.turn_start, is_watched);
+        self.states.reconfigure(&settings);
+        self.hub.reconfigure(settings);
     }
 
-    /// Gives the journal the minutes that were watched, if that is due.
-    pub(super) fn count_days(&mut self, now: ClockReading) {
+    /// Writes the accumulated uptime to the journal when it is due.
+    pub(super) fn flush_uptime_if_due(&mut self, now: ClockReading) {
         if self.uptime.is_due(now) {
-            self.write_days(now, |_| true);
+            self.flush_uptime(now, |_| true);
         }
     }
 
-    fn write_days(&mut self, now: ClockReading, watched: impl Fn(&ClusterId) -> bool) {
-        let days = self.uptime.take(now, watched);
+    fn flush_uptime(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) {
+        let days = self.uptime.flush(now, is_watched);
         if !days.is_empty() {
             self.append(WriteBatch { days, ..WriteBatch::default() });
         }
     }
 
     /// Writes what `status` shows to the journal if it changed.
-    pub(super) fn states(&mut self, now: ClockReading) {
+    pub(super) fn write_state_rows(&mut self, now: ClockReading) {
         let records = self.states.take_due_records(&self.hub.settings(), now);
         if !records.is_empty() {
             self.append(WriteBatch { records, ..WriteBatch::default() });
         }
     }
 
-    /// Writes the layers' states to the journal if they changed. [`LAYERS_EVERY`] is the shortest interval, so that a
-    /// cluster that flaps cannot fill the journal.
-    pub(super) fn layers(&mut self, now: ClockReading) {
-        let early = self.levels_written_at.is_some_and(|at| now.mono.since(at) < LAYERS_EVERY);
-        if early || self.levels_changed.is_empty() {
+    /// Writes the layers' states to the journal if they changed. [`LAYER_WRITE_INTERVAL`] is the shortest interval, so
+    /// that a cluster that flaps cannot fill the journal.
+    pub(super) fn write_layer_rows(&mut self, now: ClockReading) {
+        let too_soon = self.layers_written_at.is_some_and(|at| now.mono.since(at) < LAYER_WRITE_INTERVAL);
+        if too_soon || self.changed_layers.is_empty() {
             return;
         }
         let mut batch = WriteBatch::default();
-        for (cluster, levels) in std::mem::take(&mut self.levels_changed) {
-            let record = records::process_record(levels.clone(), now.wall);
+        for (cluster, body) in std::mem::take(&mut self.changed_layers) {
+            let record = records::process_record(body.clone(), now.wall);
             batch.records.push(NewRecord { cluster: cluster.clone(), ..record });
-            self.levels.insert(cluster, levels);
+            self.written_layers.insert(cluster, body);
         }
-        self.levels_written_at = Some(now.mono);
+        self.layers_written_at = Some(now.mono);
         self.append(batch);
     }
 
-    /// Logs the state on one line, in the same words as on every screen.
-    fn say_the_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
-        let settled = self.hub.settings();
-        let Some(watched) = settled.clusters.iter().find(|one| one.name == *cluster) else { return };
-        let told = api::build_headline(watched.text_context(settled.mode), Some(status));
-        tracing::info!(target: "defib::state", "{cluster}: {}", crate::report::line::state_line(&told));
+    /// Logs the cluster state on one line, with the same wording as the other outputs.
+    fn log_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
+        let settings = self.hub.settings();
+        let Some(watched) = settings.clusters.iter().find(|entry| entry.name == *cluster) else { return };
+        let headline = api::build_headline(watched.text_context(settings.mode), Some(status));
+        tracing::info!(target: "defib::state", "{cluster}: {}", crate::report::line::state_line(&headline));
     }
 
-    /// Writes a batch without waiting for its answer.
+    /// Writes a batch without waiting for its acknowledgement.
     pub(super) fn append(&self, batch: WriteBatch) {
         let Ok(journal) = &self.journal else { return };
-        let taken = Arc::clone(&self.taken);
+        let replaced = Arc::clone(&self.journal_replaced);
         journal.append(batch, move |result| {
             if let Err(error) = result {
-                refused(&error, &taken);
+                handle_write_error(&error, &replaced);
             }
         });
     }
 
-    /// If the terminal's queue is full, the line is not printed. The journal has it.
-    fn tell(&self, record: &NewRecord) {
+    /// Publishes a record to the hub and the printer. If the print queue is full, the line is skipped.
+    fn broadcast(&self, record: &NewRecord) {
         self.hub.publish_record(record);
-        let _ = self.story.try_send(record.clone());
+        let _ = self.print_tx.try_send(record.clone());
     }
 
-    /// Writes the end of the program. A step whose outcome did not arrive is *unknown*: it may have been done.
-    pub(super) fn end(&mut self, why: &str, mut farewell: Farewell, clock: Clock) {
-        self.write_days(self.binding.turn, |_| false);
+    /// Journals the shutdown. A step without an outcome is recorded as *unknown*: it may have been executed.
+    pub(super) fn write_shutdown(&mut self, reason: &str, mut final_outcomes: ShutdownOutcomes, clock: Clock) {
+        self.flush_uptime(self.constraints.turn_start, |_| false);
         let at = clock.now().wall;
         let mut batch = WriteBatch::default();
-        for (step, Open { cluster, run, action }) in std::mem::take(&mut self.open) {
+        for (step, OpenIntent { cluster, run, action }) in std::mem::take(&mut self.open_intents) {
             let step = StepId(step);
-            let outcome = farewell.end_of(&step, why);
+            let outcome = final_outcomes.take_outcome(&step, reason);
             batch.outcomes.push(records::outcome_row(&step, &outcome, at));
             let record = records::to_row(&JournalRecord::Outcome { run, step, action, outcome }, &cluster, at, None);
-            self.tell(&record);
+            self.broadcast(&record);
             batch.records.push(record);
         }
         if !batch.outcomes.is_empty() {
             self.append(batch);
         }
-        self.life(RecordBody::Stop(TextBody { text: format!("ended by {why}") }), clock);
+        self.log_lifecycle(RecordBody::Stop(TextBody { text: format!("ended by {reason}") }), clock);
     }
 }
 
-impl<O: Outside> Ports for Live<O> {
-    fn write(&mut self, batch: JournalBatch) {
-        self.written += 1;
-        self.binding.wrote(&batch);
+impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
+    fn write_batch(&mut self, batch: JournalBatch) {
+        self.batches_sent += 1;
+        self.constraints.apply_batch(&batch);
         if let Some(recorder) = &mut self.recorder {
             recorder.record_batch(&batch);
         }
@@ -251,33 +250,33 @@ impl<O: Outside> Ports for Live<O> {
         }
         for intent in &batch.intents {
             let action = format!("{} on {}", intent.action, intent.node);
-            let open = Open { cluster: intent.cluster.clone(), run: intent.run.clone(), action };
-            self.open.insert(intent.step.0.clone(), open);
+            let entry = OpenIntent { cluster: intent.cluster.clone(), run: intent.run.clone(), action };
+            self.open_intents.insert(intent.step.0.clone(), entry);
         }
         for (step, _) in &batch.outcomes {
-            self.open.remove(&step.0);
+            self.open_intents.remove(&step.0);
         }
         let mut rows = records::to_write_batch(&batch, crate::clock::current_boot_time().as_ref());
         if !rows.intents.is_empty() {
-            rows.watched = self.binding.unwritten();
+            rows.watched = self.constraints.take_dirty();
         }
         for record in &rows.records {
-            self.tell(record);
+            self.broadcast(record);
         }
-        let (answers, cluster, id) = (self.answers.clone(), batch.cluster, batch.id);
-        let answer = move |result: Result<(), String>| {
-            if answers.try_send(EngineEvent::BatchStored { cluster, batch: id, result }).is_err() {
+        let (ack_tx, cluster, id) = (self.ack_tx.clone(), batch.cluster, batch.id);
+        let acknowledge = move |result: Result<(), String>| {
+            if ack_tx.try_send(EngineEvent::BatchStored { cluster, batch: id, result }).is_err() {
                 tracing::error!("the loop takes no answer of the journal: it has ended or is stuck");
             }
         };
         match &self.journal {
             // The batch is refused, so the engine never starts its steps.
-            Err(why) => answer(Err(why.clone())),
+            Err(reason) => acknowledge(Err(reason.clone())),
             Ok(journal) => {
-                let taken = Arc::clone(&self.taken);
+                let replaced = Arc::clone(&self.journal_replaced);
                 journal.append(rows, move |result| {
-                    answer(result.map_err(|error| {
-                        refused(&error, &taken);
+                    acknowledge(result.map_err(|error| {
+                        handle_write_error(&error, &replaced);
                         error.to_string()
                     }));
                 });
@@ -285,68 +284,70 @@ impl<O: Outside> Ports for Live<O> {
         }
     }
 
-    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
-        self.outside.ask(target, kind);
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
+        self.backend.request_probe(target, kind);
     }
 
-    fn start(&mut self, step: StepPermit) {
-        let host_name = self.binding.host_name(step.cluster(), step.node());
-        self.outside.start(step, host_name);
+    fn start_step(&mut self, step: StepPermit) {
+        let host_name = self.constraints.host_name(step.cluster(), step.node());
+        self.backend.start_step(step, host_name);
     }
 
     fn route(&mut self, cluster: &ClusterId, route: ApiRoute) {
-        self.outside.lead(cluster, route);
+        self.backend.set_route(cluster, route);
     }
 
-    fn publish(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
+    fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
         let changed = self.gauges.update(cluster, status);
         self.hub.publish(cluster, status);
         self.states.observe(cluster, status);
         if changed {
-            self.uptime.changed(cluster, api::HealthLevel::from_status(status), self.binding.turn);
-            self.say_the_state(cluster, status);
+            self.uptime.set_level(cluster, api::HealthLevel::from_status(status), self.constraints.turn_start);
+            self.log_state(cluster, status);
         }
-        let levels = layers::record_body(status);
-        if self.levels.get(cluster) == Some(&levels) {
-            self.levels_changed.remove(cluster);
+        let body = layers::record_body(status);
+        if self.written_layers.get(cluster) == Some(&body) {
+            self.changed_layers.remove(cluster);
         } else {
-            self.levels_changed.insert(cluster.clone(), levels);
+            self.changed_layers.insert(cluster.clone(), body);
         }
     }
 
-    fn takes(&mut self, event: &EngineEvent) {
+    fn on_event(&mut self, event: &EngineEvent) {
         if let Some(recorder) = &mut self.recorder {
             recorder.record_event(event);
         }
     }
 
-    fn turns<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
-        self.binding.turn = now;
+    fn on_turn<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
+        self.constraints.turn_start = now;
         if let Some(recorder) = &mut self.recorder {
             recorder.record_turn(now, due);
         }
     }
 
     fn reply(&mut self, command: u64, reply: CommandReply) {
-        self.owed.send_reply(command, reply);
+        self.pending_replies.send_reply(command, reply);
     }
 }
 
-/// Logs that the journal did not accept a batch. If the journal was removed or replaced, only a new start finds out
-/// what is there instead.
-fn refused(error: &JournalError, taken: &Notify) {
+/// Logs a rejected batch. If the journal was removed or replaced, requests a restart, which is the only way to read the
+/// new one.
+fn handle_write_error(error: &JournalError, replaced: &Notify) {
     tracing::error!(error = format_error_chain(error), "the journal did not take what it was told");
     if error.requires_restart() {
-        taken.notify_one();
+        replaced.notify_one();
     }
 }
 
 /// Starts a thread that prints, so that a terminal that hangs blocks nothing else.
-pub(super) fn story(mut print: impl FnMut(&NewRecord) + Send + 'static) -> Result<SyncSender<NewRecord>, DaemonError> {
-    let (sender, lines) = sync_channel::<NewRecord>(STORY_MAX);
+pub(super) fn spawn_printer(
+    mut print: impl FnMut(&NewRecord) + Send + 'static,
+) -> Result<SyncSender<NewRecord>, DaemonError> {
+    let (sender, lines) = sync_channel::<NewRecord>(PRINT_QUEUE_CAPACITY);
     std::thread::Builder::new()
         .name("story".to_owned())
         .spawn(move || lines.into_iter().for_each(|record| print(&record)))
-        .map_err(DaemonError::Story)?;
+        .map_err(DaemonError::PrinterThread)?;
     Ok(sender)
 }

@@ -1,9 +1,9 @@
-//! Loads another configuration into a running daemon. It is read and checked beside the loop, then accepted or refused
+//! Reloads the configuration of a running daemon. It is read and validated off the main loop, then applied or rejected
 //! as a whole.
 //!
-//! The engine keeps everything that it knows (`FleetEngine::reconfigure`). The journal, the socket and the dashboard
-//! stay. So do the probes and the API fallback of every cluster that has not changed, and every receiver that has not
-//! changed. Left out: settings that need a restart (`config::changes`).
+//! The engine keeps its state (`FleetEngine::reconfigure`). The journal, the socket and the dashboard stay up, as do
+//! the probes and API fallback of unchanged clusters, and unchanged receivers. Does not apply settings that need a
+//! restart (`config::config_patch`).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -16,53 +16,53 @@ use defib_engine::saved::SavedState;
 use defib_engine::time::ClockReading;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::logs::move_folders;
-use super::ports::Live;
-use super::real::Real;
-use super::thread::Thread;
-use super::{DaemonError, settled};
+use super::logs::move_log_dirs;
+use super::ports::DaemonPorts;
+use super::real_backend::RealBackend;
+use super::thread::RuntimeThread;
+use super::{DaemonError, hub_settings};
 use crate::clock::Clock;
 use crate::config::changes::{check_reloadable, list_changes};
 use crate::config::{ClusterConfig, Config, ReceiverConfig};
-use crate::driver::Driver;
+use crate::driver::EngineDriver;
 use crate::hub::{ReloadRequest, StatusHub};
 use crate::journal::{Journal, RecordBody, body};
 use crate::logs::LogDirectory;
 use crate::yaml::YamlErrors;
-use crate::{compose, faults, file, metrics, metrics_auth, notify, playbook};
+use crate::{compose, file, file_checks, metrics, metrics_auth, notify, playbook};
 
 /// A configuration with its playbooks.
 #[derive(Clone)]
-pub(super) struct Loaded {
+pub(super) struct LoadedConfig {
     pub(super) config: Config,
     pub(super) playbooks: Vec<Playbook>,
 }
 
-/// The result of a request to reload: the configuration with its changes, or everything that is wrong with it.
-pub(super) struct Fresh {
-    read: Result<(Loaded, Vec<String>), Vec<String>>,
-    by: String,
-    answer: oneshot::Sender<CommandReply>,
+/// The result of reading the configuration for a reload request: the configuration and its changes, or all errors.
+pub(super) struct ReloadAttempt {
+    result: Result<(LoadedConfig, Vec<String>), Vec<String>>,
+    requested_by: String,
+    reply_tx: oneshot::Sender<CommandReply>,
 }
 
-/// Reads the configuration for each request. A disk that hangs blocks nothing else.
-pub(super) async fn read(
-    mut asked: mpsc::Receiver<ReloadRequest>,
-    current: watch::Receiver<Arc<Loaded>>,
-    fresh: mpsc::Sender<Fresh>,
+/// Reads the configuration for each request, on a blocking thread so that a hanging disk stalls nothing else.
+pub(super) async fn serve_reload_requests(
+    mut requests: mpsc::Receiver<ReloadRequest>,
+    current: watch::Receiver<Arc<LoadedConfig>>,
+    attempt_tx: mpsc::Sender<ReloadAttempt>,
 ) {
-    while let Some(ReloadRequest { by, reply_tx: answer }) = asked.recv().await {
+    while let Some(ReloadRequest { by: requested_by, reply_tx }) = requests.recv().await {
         let old = Arc::clone(&current.borrow());
-        let read = tokio::task::spawn_blocking(move || judged(&old)).await;
-        let read = read.unwrap_or_else(|error| Err(vec![format!("it could not be read: {error}")]));
-        if fresh.send(Fresh { read, by, answer }).await.is_err() {
+        let result = tokio::task::spawn_blocking(move || read_and_validate(&old)).await;
+        let result = result.unwrap_or_else(|error| Err(vec![format!("it could not be read: {error}")]));
+        if attempt_tx.send(ReloadAttempt { result, requested_by, reply_tx }).await.is_err() {
             return;
         }
     }
 }
 
-/// The file as it is now, with its changes, or everything that is wrong.
-fn judged(old: &Loaded) -> Result<(Loaded, Vec<String>), Vec<String>> {
+/// Reads and validates the file. Returns the configuration and its changes, or all errors.
+fn read_and_validate(old: &LoadedConfig) -> Result<(LoadedConfig, Vec<String>), Vec<String>> {
     let file = &old.config.file;
     // Without this check, systemd's copy would be read, and the next start would find no file.
     if matches!(file.try_exists(), Ok(false)) {
@@ -74,82 +74,98 @@ fn judged(old: &Loaded) -> Result<(Loaded, Vec<String>), Vec<String>> {
             file.display()
         )]);
     }
-    let wrong = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let read = compose::read(&old.config.file, |folder| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, folder));
-    let (config, playbooks) = read.map_err(wrong)?;
-    check_reloadable(&old.config, &config).map_err(wrong)?;
-    // A file that is already unusable today is no reason to refuse: a restart would run without it, too.
-    let known = faults::of(&old.config);
-    let is_new = |fault: &faults::Fault| !fault.is_warning && !known.iter().any(|one| one.is(fault));
-    let worse: Vec<String> = faults::of(&config).iter().filter(|one| is_new(one)).map(ToString::to_string).collect();
-    if !worse.is_empty() {
-        return Err(worse);
+    let to_messages = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let result =
+        compose::load_config(&old.config.file, |dir| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir));
+    let (config, playbooks) = result.map_err(to_messages)?;
+    check_reloadable(&old.config, &config).map_err(to_messages)?;
+    // A file that was already unusable is no reason to reject the reload: a restart would run without it too.
+    let existing_faults = file_checks::check_config_files(&old.config);
+    let is_new = |fault: &file_checks::ConfigFileProblem| {
+        !fault.is_warning && !existing_faults.iter().any(|candidate| candidate.is_same_problem(fault))
+    };
+    let new_faults: Vec<String> = file_checks::check_config_files(&config)
+        .iter()
+        .filter(|candidate| is_new(candidate))
+        .map(ToString::to_string)
+        .collect();
+    if !new_faults.is_empty() {
+        return Err(new_faults);
     }
-    let mut told = list_changes(&old.config, &config);
-    let text = |all: &[Playbook], name: &str| all.iter().find(|one| one.name == name).map(|one| one.source.clone());
-    let names: BTreeSet<&str> = old.playbooks.iter().chain(&playbooks).map(|one| one.name.as_str()).collect();
-    told.extend(names.into_iter().filter_map(|name| match (text(&old.playbooks, name), text(&playbooks, name)) {
-        (was, is) if was == is => None,
-        (None, _) => Some(format!("playbook {name}: new")),
-        (_, None) => Some(format!("playbook {name}: removed")),
-        _ => Some(format!("playbook {name}: changed")),
+    let mut descriptions = list_changes(&old.config, &config);
+    let source_of = |playbooks: &[Playbook], name: &str| {
+        playbooks.iter().find(|playbook| playbook.name == name).map(|playbook| playbook.source.clone())
+    };
+    let names: BTreeSet<&str> = old.playbooks.iter().chain(&playbooks).map(|playbook| playbook.name.as_str()).collect();
+    descriptions.extend(names.into_iter().filter_map(|name| {
+        match (source_of(&old.playbooks, name), source_of(&playbooks, name)) {
+            (before, after) if before == after => None,
+            (None, _) => Some(format!("playbook {name}: new")),
+            (_, None) => Some(format!("playbook {name}: removed")),
+            _ => Some(format!("playbook {name}: changed")),
+        }
     }));
-    compose::warnings(&config, &playbooks).iter().for_each(|text| tracing::warn!("{text}"));
-    Ok((Loaded { config, playbooks }, told))
+    compose::config_warnings(&config, &playbooks).iter().for_each(|warning| tracing::warn!("{warning}"));
+    Ok((LoadedConfig { config, playbooks }, descriptions))
 }
 
-/// The current configuration, and the state at the start.
-pub(super) struct Running {
-    current: watch::Sender<Arc<Loaded>>,
+/// The current configuration, and the state at startup.
+pub(super) struct ConfigManager {
+    current: watch::Sender<Arc<LoadedConfig>>,
     /// What an earlier process left, and the time of the start.
-    began: (SavedState, ClockReading),
+    startup_state: (SavedState, ClockReading),
     without_journal: Option<String>,
-    telling: Telling,
+    notifier: NotifierThread,
 }
 
-impl Running {
-    /// Starts with this configuration, and starts the thread that sends messages.
+impl ConfigManager {
+    /// Installs the initial configuration and starts the notification thread.
     pub(super) fn start(
-        loaded: Loaded,
-        began: (SavedState, ClockReading),
+        loaded: LoadedConfig,
+        startup_state: (SavedState, ClockReading),
         without_journal: Option<String>,
-        mut telling: Telling,
-    ) -> Result<Running, DaemonError> {
+        mut notifier: NotifierThread,
+    ) -> Result<ConfigManager, DaemonError> {
         if loaded.config.full_metrics {
             metrics::enable_full_metrics();
         }
-        if let Some(listen) = loaded.config.metrics_listen.clone().filter(|_| telling.lasts) {
+        if let Some(listen) = loaded.config.metrics_listen.clone().filter(|_| notifier.is_daemon) {
             tokio::spawn(metrics_auth::monitor_metrics_auth(listen));
         }
-        telling.prepare(&loaded.config).map_err(DaemonError::Notify)?;
-        telling.receivers.send_replace(loaded.config.receivers.clone());
-        Ok(Running { current: watch::Sender::new(Arc::new(loaded)), began, without_journal, telling })
+        notifier.start_if_needed(&loaded.config).map_err(DaemonError::NotifyThread)?;
+        notifier.receivers.send_replace(loaded.config.receivers.clone());
+        Ok(ConfigManager { current: watch::Sender::new(Arc::new(loaded)), startup_state, without_journal, notifier })
     }
 
-    /// The current configuration, and every later one.
-    pub(super) fn current(&self) -> watch::Receiver<Arc<Loaded>> {
+    /// Subscribes to the current configuration and every reload.
+    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<LoadedConfig>> {
         self.current.subscribe()
     }
 
     /// The engine's settings of the current configuration.
     pub(super) fn settings(&self) -> FleetSettings {
         let loaded = self.current.borrow();
-        compose::settings(&loaded.config, loaded.playbooks.clone())
+        compose::engine_settings(&loaded.config, loaded.playbooks.clone())
     }
 
-    /// Accepts or refuses a configuration. The answer is sent after the decision is in the journal.
-    pub(super) fn take(&mut self, fresh: Fresh, driver: &mut Driver<Live<Real>>, clock: Clock) {
-        let Fresh { read, by, answer } = fresh;
+    /// Applies or rejects a reload. Replies only after the decision is in the journal.
+    pub(super) fn finish_reload(
+        &mut self,
+        attempt: ReloadAttempt,
+        driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+        clock: Clock,
+    ) {
+        let ReloadAttempt { result, requested_by, reply_tx } = attempt;
         let file = self.current.borrow().config.file.display().to_string();
-        let taken = read.and_then(|(loaded, changes)| {
-            if changes.is_empty() { Ok(changes) } else { self.swap(loaded, driver, clock).map(|()| changes) }
+        let applied = result.and_then(|(loaded, changes)| {
+            if changes.is_empty() { Ok(changes) } else { self.apply(loaded, driver, clock).map(|()| changes) }
         });
         let loaded = Arc::clone(&self.current.borrow());
-        let row = |changes: Vec<String>, refused| {
+        let to_record = |changes: Vec<String>, refused| {
             let config = &loaded.config;
             let watched = config.clusters.iter().map(|cluster| cluster.name.clone()).collect();
             RecordBody::Reload(body::ReloadBody {
-                requested_by: by,
+                requested_by,
                 file: file.clone(),
                 changes,
                 refused,
@@ -157,41 +173,47 @@ impl Running {
                 watched,
             })
         };
-        match taken {
+        match applied {
             Ok(changes) if changes.is_empty() => {
                 drop(
-                    answer
+                    reply_tx
                         .send(CommandReply::NothingToDo(format!("nothing has changed in {file} since it was loaded"))),
                 );
             }
             Ok(changes) => {
                 let text = format!("{file} is loaded:\n  {}", changes.join("\n  "));
-                driver.ports.life_then(row(changes, false), clock, move |written| {
-                    let note = written.err().map(|why| format!("\nThe journal has no record of this: {why}"));
-                    drop(answer.send(CommandReply::Done(text + &note.unwrap_or_default())));
+                driver.ports.log_lifecycle_then(to_record(changes, false), clock, move |written| {
+                    let note = written.err().map(|reason| format!("\nThe journal has no record of this: {reason}"));
+                    drop(reply_tx.send(CommandReply::Done(text + &note.unwrap_or_default())));
                 });
             }
-            Err(wrong) => {
-                // The lines with carets are only for the answer, not for the journal.
-                let lines = wrong.iter().map(|one| one.lines().next().unwrap_or_default().to_owned());
-                let text = format!("nothing has changed\n{}", wrong.join("\n"));
-                driver.ports.life_then(row(lines.collect(), true), clock, move |_| {
-                    drop(answer.send(CommandReply::Refused(text)))
+            Err(errors) => {
+                // The source excerpts with carets go only into the reply, not into the journal.
+                let lines = errors.iter().map(|error| error.lines().next().unwrap_or_default().to_owned());
+                let text = format!("nothing has changed\n{}", errors.join("\n"));
+                driver.ports.log_lifecycle_then(to_record(lines.collect(), true), clock, move |_| {
+                    drop(reply_tx.send(CommandReply::Refused(text)))
                 });
             }
         }
     }
 
     /// Applies a configuration, or returns why it cannot be applied now.
-    fn swap(&mut self, loaded: Loaded, driver: &mut Driver<Live<Real>>, clock: Clock) -> Result<(), Vec<String>> {
-        let (old, Loaded { config, playbooks }) = (Arc::clone(&self.current.borrow()), &loaded);
+    fn apply(
+        &mut self,
+        loaded: LoadedConfig,
+        driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+        clock: Clock,
+    ) -> Result<(), Vec<String>> {
+        let (old, LoadedConfig { config, playbooks }) = (Arc::clone(&self.current.borrow()), &loaded);
         let old = &old.config;
-        let settings = compose::settings(config, playbooks.clone());
-        let stays =
-            |was: &&ClusterConfig| config.clusters.iter().any(|is| is.name == was.name && is.has_same_addresses(was));
+        let settings = compose::engine_settings(config, playbooks.clone());
+        let is_unmoved = |before: &&ClusterConfig| {
+            config.clusters.iter().any(|after| after.name == before.name && after.has_same_addresses(before))
+        };
         let moved: BTreeSet<ClusterId> =
-            old.clusters.iter().filter(|was| !stays(was)).map(|was| was.name.clone()).collect();
-        // A run needs its cluster: defib must see the result.
+            old.clusters.iter().filter(|before| !is_unmoved(before)).map(|before| before.name.clone()).collect();
+        // A cluster with an active run cannot change: defib must observe the result.
         let busy = moved.iter().filter_map(|id| Some((id, driver.status(id)?.run.as_ref()?)));
         let busy = busy.map(|(id, run)| {
             let (run, playbook, node) = (&run.id, &run.playbook, &run.node);
@@ -203,49 +225,53 @@ impl Running {
         }
 
         // Everything that can fail comes first.
-        let failed = |error: std::io::Error| vec![format!("the system gives no thread: {error}")];
-        let lifelines =
-            driver.ports.outside.lifelines.reconfigured(&config.clusters, &self.began.0.routes).map_err(failed)?;
-        self.telling.prepare(config).map_err(failed)?;
+        let thread_error = |error: std::io::Error| vec![format!("the system gives no thread: {error}")];
+        let fallbacks = driver
+            .ports
+            .backend
+            .api_fallbacks
+            .reconfigured(&config.clusters, &self.startup_state.0.routes)
+            .map_err(thread_error)?;
+        self.notifier.start_if_needed(config).map_err(thread_error)?;
 
         let now = clock.now();
-        driver.ports.settle(settled(config, &settings, self.without_journal.clone()));
-        driver.ports.outside.lifelines = lifelines;
-        driver.ports.outside.look_at(config);
-        let heirs = driver.reload(config, &settings, &moved, now);
+        driver.ports.reconfigure(hub_settings(config, &settings, self.without_journal.clone()));
+        driver.ports.backend.api_fallbacks = fallbacks;
+        driver.ports.backend.reconfigure(config);
+        let successors = driver.reload(config, &settings, &moved, now);
         // Otherwise the thread that receives logs moves them.
-        if config.logs.is_none() && heirs.has_renames() {
-            let folder = LogDirectory::in_journal_dir(&config.journal_dir);
-            tokio::task::spawn_blocking(move || move_folders(&folder, &heirs));
+        if config.logs.is_none() && successors.has_renames() {
+            let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
+            tokio::task::spawn_blocking(move || move_log_dirs(&log_dir, &successors));
         }
-        self.telling.receivers.send_replace(config.receivers.clone());
+        self.notifier.receivers.send_replace(config.receivers.clone());
         self.current.send_replace(Arc::new(loaded));
         Ok(())
     }
 }
 
-/// Sends messages to people, on its own thread.
-pub(super) struct Telling {
+/// Owns the notification thread.
+pub(super) struct NotifierThread {
     hub: Arc<StatusHub>,
     journal: Weak<Journal>,
-    /// False in a short-lived process: it sends no messages.
-    lasts: bool,
-    thread: Option<Thread>,
-    /// The thread follows each change.
+    /// False in a short-lived process, which sends no notifications.
+    is_daemon: bool,
+    thread: Option<RuntimeThread>,
+    /// The thread watches this for changes.
     receivers: watch::Sender<Vec<ReceiverConfig>>,
 }
 
-impl Telling {
-    pub(super) fn new(hub: &Arc<StatusHub>, journal: Weak<Journal>, lasts: bool) -> Telling {
-        Telling { hub: Arc::clone(hub), journal, lasts, thread: None, receivers: watch::Sender::default() }
+impl NotifierThread {
+    pub(super) fn new(hub: &Arc<StatusHub>, journal: Weak<Journal>, is_daemon: bool) -> NotifierThread {
+        NotifierThread { hub: Arc::clone(hub), journal, is_daemon, thread: None, receivers: watch::Sender::default() }
     }
 
     /// Starts the thread if this configuration is the first that needs it. The thread has no receivers yet.
-    fn prepare(&mut self, config: &Config) -> std::io::Result<()> {
-        if self.lasts && self.thread.is_none() && !config.receivers.is_empty() {
+    fn start_if_needed(&mut self, config: &Config) -> std::io::Result<()> {
+        if self.is_daemon && self.thread.is_none() && !config.receivers.is_empty() {
             let (hub, journal) = (Arc::clone(&self.hub), self.journal.clone());
-            let tells = notify::run(self.receivers.subscribe(), hub, journal, config.journal_dir.clone());
-            self.thread = Some(Thread::start("notify", tells)?);
+            let task = notify::run(self.receivers.subscribe(), hub, journal, config.journal_dir.clone());
+            self.thread = Some(RuntimeThread::start("notify", task)?);
         }
         Ok(())
     }

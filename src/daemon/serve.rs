@@ -1,67 +1,65 @@
-//! Serves requests: the socket beside the journal, and the configured listeners.
+//! Starts the servers: the socket next to the journal, and the configured listeners.
 //!
-//! Each has its own thread. So a large request delays no probe, and many requests to the listener delay no command.
+//! Each has its own thread, so a large request delays no probe, and HTTP load delays no command.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::DaemonError;
-use super::thread::Thread;
+use super::thread::RuntimeThread;
 use crate::api;
 use crate::hub::StatusHub;
 use crate::web::socket::ControlSocket;
 use crate::web::{self, DashboardSite, MonitoringEndpoints, WebListener};
 
-/// If the socket could not be made, it is tried again this often.
-const TRY_SOCKET_EVERY: Duration = Duration::from_secs(5);
+const SOCKET_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The threads that serve requests. Dropping them ends the service.
-pub(super) type Served = Vec<Thread>;
+/// Dropping these threads stops the servers.
+pub(super) type ServerThreads = Vec<RuntimeThread>;
 
-/// Serves requests: over the socket beside the journal, and through the listener if there is one. Without the socket, a
-/// daemon continues, and tries again. If the journal is not `kept`, a failure is neither reported nor tried again,
-/// because it is to be expected.
-pub(super) fn serve(
+/// Starts the socket server and, if configured, the listeners. If the socket cannot be bound, a daemon continues and
+/// retries. Without a usable journal that failure is expected, so it is neither logged nor retried.
+pub(super) fn start_servers(
     hub: &Arc<StatusHub>,
     journal: &Path,
     listening: Option<WebListener>,
-    kept: bool,
-) -> Result<Served, DaemonError> {
-    let mut served = Vec::new();
-    let door = listening.as_ref().map(|listening| Arc::clone(&listening.logins));
-    let (hub_of_socket, folder) = (Arc::clone(hub), journal.to_owned());
+    has_journal: bool,
+) -> Result<ServerThreads, DaemonError> {
+    let mut threads = Vec::new();
+    let login_tokens = listening.as_ref().map(|listening| Arc::clone(&listening.logins));
+    let (socket_hub, journal_dir) = (Arc::clone(hub), journal.to_owned());
     match ControlSocket::bind(journal) {
-        Ok(socket) => served.push(apart("socket", socket.serve(hub_of_socket, door))?),
+        Ok(socket) => threads.push(spawn_server("socket", socket.serve(socket_hub, login_tokens))?),
         Err(source) if listening.is_none() => {
             return Err(DaemonError::Socket { path: api::socket_path(journal), source });
         }
-        Err(error) if kept => {
+        Err(error) if has_journal => {
             tracing::error!(%error, journal = %journal.display(), "no socket: commands cannot reach this daemon");
-            let tries = async move {
+            let retry = async move {
                 loop {
-                    tokio::time::sleep(TRY_SOCKET_EVERY).await;
-                    if let Ok(socket) = ControlSocket::bind(&folder) {
+                    tokio::time::sleep(SOCKET_RETRY_INTERVAL).await;
+                    if let Ok(socket) = ControlSocket::bind(&journal_dir) {
                         tracing::warn!("the socket is there: commands reach this daemon again");
-                        return socket.serve(hub_of_socket, door).await;
+                        return socket.serve(socket_hub, login_tokens).await;
                     }
                 }
             };
-            served.push(apart("socket", tries)?);
+            threads.push(spawn_server("socket", retry)?);
         }
         Err(_) => {}
     }
-    if let Some(WebListener { listener, metrics, guard, logins: door, metrics_listen }) = listening {
-        let programs = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), metrics));
+    if let Some(WebListener { listener, metrics, guard, logins: login_tokens, metrics_listen }) = listening {
+        let machine_api = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), metrics));
         if let Some(listen) = metrics_listen {
-            served.push(apart("metrics", web::serve_metrics(listen, Arc::clone(&programs)))?);
+            threads.push(spawn_server("metrics", web::serve_metrics(listen, Arc::clone(&machine_api)))?);
         }
-        let site = DashboardSite::new(Arc::clone(hub), programs, (guard, door), journal.to_owned());
-        served.push(apart("listener", web::serve(listener, Arc::new(site)))?);
+        let site = DashboardSite::new(Arc::clone(hub), machine_api, (guard, login_tokens), journal.to_owned());
+        threads.push(spawn_server("listener", web::serve(listener, Arc::new(site)))?);
     }
-    Ok(served)
+    Ok(threads)
 }
 
-fn apart(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<Thread, DaemonError> {
-    Thread::start(name, work).map_err(DaemonError::Serve)
+fn spawn_server(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<RuntimeThread, DaemonError> {
+    RuntimeThread::start(name, work).map_err(DaemonError::ServeThread)
 }

@@ -1,9 +1,8 @@
-//! How a program ends: a signal asks for it, some answers are awaited first, and the journal is closed.
+//! Graceful shutdown: handles signals, waits for in-flight actions, and closes the journal.
 //!
-//! When we ask Talos to restart a service, Talos stops it, and starts it again only while we wait for the answer. So
-//! the program waits for that answer, two minutes at most. It says so, and begins nothing new. A second signal ends it
-//! at once, and it says which service may stay stopped. Without that way out, people would kill the program, and see no
-//! message.
+//! To restart a service, Talos stops it, and starts it again only while the caller is still connected. So defib waits
+//! up to two minutes for that response, says so, and starts nothing new. A second signal exits immediately and names
+//! the service that may stay stopped. Without that option, operators would kill the process and see no message.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -16,133 +15,134 @@ use defib_engine::record::{StepId, StepOutcome};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::ports::Live;
-use super::{DaemonError, Outside};
-use crate::driver::Driver;
+use super::ports::DaemonPorts;
+use super::{ClusterBackend, DaemonError};
+use crate::driver::EngineDriver;
 use crate::execute::{PendingTalosCall, PendingTalosCalls};
 
-/// How long the program waits for the journal at the end.
-const END_WITHIN: Duration = Duration::from_millis(1_500);
+/// How long to wait for the journal to flush at exit.
+const JOURNAL_CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// A second signal within this time counts as the first one: for one Ctrl-C, both the terminal and the program that
 /// started us may send a signal.
-const SAME_WORD: Duration = Duration::from_secs(1);
-/// The most signals that wait in the queue.
-const WORDS_MAX: usize = 4;
+const SIGNAL_DEBOUNCE: Duration = Duration::from_secs(1);
+const SIGNAL_QUEUE_CAPACITY: usize = 4;
 
-/// Requests to end the program: the name of the signal or caller, each time.
-pub type Ends = mpsc::Receiver<&'static str>;
+/// Shutdown requests, each with the name of the signal or caller.
+pub type SignalReceiver = mpsc::Receiver<&'static str>;
 
 /// The signal that makes a daemon reload its configuration.
-pub(super) const HANGUP: &str = "SIGHUP";
+pub(super) const RELOAD_SIGNAL: &str = "SIGHUP";
 
-/// Whether the program was started in a terminal. Closing the terminal sends the same signal. Nobody sees the program
-/// any more then, so it ends, too.
-pub(super) struct Terminal(bool);
+/// Whether the process was started in a terminal. Closing the terminal also sends SIGHUP, and must stop the daemon
+/// instead of reloading it.
+pub(super) struct ControllingTerminal(bool);
 
-impl Terminal {
-    pub(super) fn ours() -> Terminal {
-        Terminal(Terminal::is_there())
+impl ControllingTerminal {
+    pub(super) fn detect() -> ControllingTerminal {
+        ControllingTerminal(ControllingTerminal::is_attached())
     }
 
     pub(super) fn is_gone(&self) -> bool {
-        self.0 && !Terminal::is_there()
+        self.0 && !ControllingTerminal::is_attached()
     }
 
-    fn is_there() -> bool {
+    fn is_attached() -> bool {
         std::io::stdin().is_terminal() || std::io::stdout().is_terminal() || std::io::stderr().is_terminal()
     }
 }
 
-/// What happened while the program waited for its end.
+/// The results of waiting for in-flight steps at shutdown.
 #[derive(Debug, Default)]
-pub(super) struct Farewell {
+pub(super) struct ShutdownOutcomes {
     /// The outcomes of steps that were under way.
-    pub(super) heard: BTreeMap<StepId, StepOutcome>,
+    pub(super) outcomes: BTreeMap<StepId, StepOutcome>,
     /// The second signal, if one ended the wait.
-    pub(super) cut_short: Option<&'static str>,
+    pub(super) aborted_by: Option<&'static str>,
 }
 
-/// The signals that end the program, as they arrive, and [`HANGUP`]. Without a handler, the kernel would end the
-/// process at once, with a step under way and the journal open.
+/// Installs handlers for the shutdown signals and [`RELOAD_SIGNAL`]. Without them the kernel would kill the process
+/// immediately, with a step in progress and the journal open.
 ///
 /// # Errors
 /// [`DaemonError::Signals`].
-pub fn signalled() -> Result<Ends, DaemonError> {
-    let (told, ends) = mpsc::channel(WORDS_MAX);
+pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
+    let (signal_tx, signals) = mpsc::channel(SIGNAL_QUEUE_CAPACITY);
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     for (kind, name) in [
         (SignalKind::terminate(), "SIGTERM"),
         (SignalKind::interrupt(), "SIGINT"),
-        (SignalKind::hangup(), HANGUP),
+        (SignalKind::hangup(), RELOAD_SIGNAL),
         (SignalKind::user_defined1(), "SIGUSR1"),
         (SignalKind::user_defined2(), "SIGUSR2"),
     ] {
-        if kind == SignalKind::hangup() && ignored(&status, kind) {
+        if kind == SignalKind::hangup() && is_ignored(&status, kind) {
             continue;
         }
-        let (mut comes, told) = (signal(kind).map_err(DaemonError::Signals)?, told.clone());
-        tokio::spawn(async move { while comes.recv().await.is_some() && told.send(name).await.is_ok() {} });
+        let (mut stream, signal_tx) = (signal(kind).map_err(DaemonError::Signals)?, signal_tx.clone());
+        tokio::spawn(async move { while stream.recv().await.is_some() && signal_tx.send(name).await.is_ok() {} });
     }
-    Ok(ends)
+    Ok(signals)
 }
 
-/// Whether the program that started us, such as `nohup`, ignores this signal. Then defib ignores it, too.
-fn ignored(status: &str, kind: SignalKind) -> bool {
+/// Returns whether the signal was set to be ignored by the parent, such as `nohup`. defib then ignores it too.
+fn is_ignored(status: &str, kind: SignalKind) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
     mask >> (kind.as_raw_value() - 1) & 1 == 1
 }
 
-/// Waits for the next signal.
-pub(super) async fn next_word(ends: &mut Ends) -> &'static str {
-    ends.recv().await.unwrap_or("its caller")
+pub(super) async fn next_signal(signals: &mut SignalReceiver) -> &'static str {
+    signals.recv().await.unwrap_or("its caller")
 }
 
-/// Waits for the answers that Talos needs us to wait for, and collects the outcomes of all steps meanwhile.
-pub(super) async fn last_answers(
-    awaited: &PendingTalosCalls,
+/// Waits for the Talos calls that must not be interrupted, and collects the outcomes of all steps meanwhile.
+pub(super) async fn drain_in_flight(
+    in_flight: &PendingTalosCalls,
     incoming: &mut mpsc::Receiver<EngineEvent>,
-    ends: &mut Ends,
-    mut say: impl FnMut(String),
-) -> Farewell {
-    let (mut farewell, began) = (Farewell::default(), Instant::now());
-    awaited.list().iter().for_each(|one| say(waits_for(one)));
+    signals: &mut SignalReceiver,
+    mut announce: impl FnMut(String),
+) -> ShutdownOutcomes {
+    let (mut outcomes, started) = (ShutdownOutcomes::default(), Instant::now());
+    in_flight.list().iter().for_each(|pending| announce(waiting_message(pending)));
     loop {
         tokio::select! {
             biased;
-            Some(by) = ends.recv() => if began.elapsed() >= SAME_WORD {
-                farewell.cut_short = Some(by);
-                awaited.list().iter().for_each(|one| say(abandons(one, by)));
+            Some(signal_name) = signals.recv() => if started.elapsed() >= SIGNAL_DEBOUNCE {
+                outcomes.aborted_by = Some(signal_name);
+                in_flight.list().iter().for_each(|pending| announce(abandon_message(pending, signal_name)));
                 break;
             },
-            () = awaited.wait_until_empty() => break,
-            Some(event) = incoming.recv() => farewell.hear(event),
+            () = in_flight.wait_until_empty() => break,
+            Some(event) = incoming.recv() => outcomes.record_event(event),
         }
     }
     while let Ok(event) = incoming.try_recv() {
-        farewell.hear(event);
+        outcomes.record_event(event);
     }
-    farewell
+    outcomes
 }
 
-impl Farewell {
-    fn hear(&mut self, event: EngineEvent) {
+impl ShutdownOutcomes {
+    fn record_event(&mut self, event: EngineEvent) {
         if let EngineEvent::StepEnded { step, outcome, .. } = event {
-            self.heard.insert(step, outcome);
+            self.outcomes.insert(step, outcome);
         }
     }
 
-    /// The outcome of a step whose end is not in the journal yet: the answer that came, or *unknown*.
-    pub(super) fn end_of(&mut self, step: &StepId, by: &str) -> StepOutcome {
-        self.heard.remove(step).unwrap_or_else(|| {
-            let at_once = self.cut_short.map_or_else(String::new, |again| format!(", and at once by {again}"));
-            StepOutcome::Unknown(format!("defib was ended by {by}{at_once}, before this step's end was known"))
+    /// Returns the outcome of a step that has none in the journal yet: the one received, or *unknown*.
+    pub(super) fn take_outcome(&mut self, step: &StepId, signal_name: &str) -> StepOutcome {
+        self.outcomes.remove(step).unwrap_or_else(|| {
+            let abort_note =
+                self.aborted_by.map_or_else(String::new, |second_signal| format!(", and at once by {second_signal}"));
+            StepOutcome::Unknown(format!(
+                "defib was ended by {signal_name}{abort_note}, before this step's end was known"
+            ))
         })
     }
 }
 
 /// The action, such as `restart kubelet`, and what may happen if its caller disconnects.
-fn describe(action: &Action) -> (String, &'static str) {
+fn describe_interruption(action: &Action) -> (String, &'static str) {
     match action {
         Action::RestartService { service, .. } => (format!("restart {}", service.id()), "would leave it stopped"),
         Action::RestartContainer { container, .. } => {
@@ -152,36 +152,38 @@ fn describe(action: &Action) -> (String, &'static str) {
     }
 }
 
-fn waits_for(one: &PendingTalosCall) -> String {
-    let (what, harm) = describe(&one.action);
+fn waiting_message(pending: &PendingTalosCall) -> String {
+    let (description, risk) = describe_interruption(&pending.action);
     format!(
-        "waiting for Talos's answer to {what} on {}, two minutes at the longest: ending now {harm} (Ctrl-C or SIGTERM again does it)",
-        one.node
+        "waiting for Talos's answer to {description} on {}, two minutes at the longest: ending now {risk} (Ctrl-C or SIGTERM again does it)",
+        pending.node
     )
 }
 
-fn abandons(one: &PendingTalosCall, by: &str) -> String {
-    let (what, _) = describe(&one.action);
-    let node = &one.node;
-    let address = one.address.map_or_else(|| format!("ADDRESS-OF-{node}"), |address| address.to_string());
-    match &one.action {
+fn abandon_message(pending: &PendingTalosCall, signal_name: &str) -> String {
+    let (description, _) = describe_interruption(&pending.action);
+    let node = &pending.node;
+    let address = pending.address.map_or_else(|| format!("ADDRESS-OF-{node}"), |address| address.to_string());
+    match &pending.action {
         Action::RestartService { service, .. } => format!(
-            "{by} again: Talos has not answered {what} on {node}, and may leave it stopped for good. `defib run` in mode ask or act starts it \
+            "{signal_name} again: Talos has not answered {description} on {node}, and may leave it stopped for good. `defib run` in mode ask or act starts it \
              again within a quarter of an hour; by hand: `talosctl -n {address} service {service} start`",
             service = service.id()
         ),
-        _ => format!("{by} again: Talos has not answered {what} on {node}; `defib check` shows whether it runs"),
+        _ => format!(
+            "{signal_name} again: Talos has not answered {description} on {node}; `defib check` shows whether it runs"
+        ),
     }
 }
 
-/// Closes the journal after its queue is written. A disk that hangs is not awaited.
-pub(super) fn leave<O: Outside + Send + 'static>(driver: Driver<Live<O>>) {
-    let (done, ended) = sync_channel::<()>(1);
-    let leaving = std::thread::Builder::new().name("end".to_owned()).spawn(move || {
+/// Closes the journal after flushing its queue. Gives up if the disk hangs.
+pub(super) fn close_journal<O: ClusterBackend + Send + 'static>(driver: EngineDriver<DaemonPorts<O>>) {
+    let (done_tx, done_rx) = sync_channel::<()>(1);
+    let spawned = std::thread::Builder::new().name("end".to_owned()).spawn(move || {
         drop(driver);
-        let _ = done.send(());
+        let _ = done_tx.send(());
     });
-    if leaving.is_ok() && ended.recv_timeout(END_WITHIN).is_err() {
+    if spawned.is_ok() && done_rx.recv_timeout(JOURNAL_CLOSE_TIMEOUT).is_err() {
         tracing::error!("the journal does not take the end of the story in time");
     }
 }
@@ -197,39 +199,40 @@ mod tests {
     }
 
     #[test]
-    fn whoever_ends_it_is_told_what_that_means_for_the_node() {
+    fn shutdown_messages_state_the_risk_for_the_node() {
         let deadline = Duration::from_secs(60);
         let service = RestartableService::Kubelet;
         let restart = unanswered(Action::RestartService { service, deadline });
-        let said = waits_for(&restart);
-        assert!(said.starts_with("waiting for Talos's answer to restart kubelet on cp1, "), "{said}");
-        assert!(said.contains("ending now would leave it stopped"), "{said}");
-        let said = abandons(&restart, "SIGINT");
+        let message = waiting_message(&restart);
+        assert!(message.starts_with("waiting for Talos's answer to restart kubelet on cp1, "), "{message}");
+        assert!(message.contains("ending now would leave it stopped"), "{message}");
+        let message = abandon_message(&restart, "SIGINT");
         assert!(
-            said.starts_with("SIGINT again: ") && said.ends_with("`talosctl -n 192.0.2.1 service kubelet start`"),
-            "{said}"
+            message.starts_with("SIGINT again: ") && message.ends_with("`talosctl -n 192.0.2.1 service kubelet start`"),
+            "{message}"
         );
         let container = RestartableContainer::KubeApiserver;
-        let said = waits_for(&unanswered(Action::RestartContainer { container, deadline }));
-        assert!(said.contains("restart the container kube-apiserver on cp1"), "{said}");
+        let message = waiting_message(&unanswered(Action::RestartContainer { container, deadline }));
+        assert!(message.contains("restart the container kube-apiserver on cp1"), "{message}");
     }
 
     #[tokio::test]
-    async fn what_was_heard_is_written_and_the_rest_is_unknown() {
+    async fn received_outcomes_are_kept_and_the_rest_are_unknown() {
         let (events, mut incoming) = mpsc::channel(4);
-        let (tell, mut ends) = mpsc::channel(4);
+        let (signal_tx, mut signals) = mpsc::channel(4);
         let step = |id: &str| StepId(id.to_owned());
         let outcome = StepOutcome::Done("restarted".to_owned());
         let ended = EngineEvent::StepEnded { cluster: "prod".to_owned(), step: step("a"), outcome: outcome.clone() };
         events.send(ended).await.unwrap();
         // The same Ctrl-C, sent again by the program that started us.
-        tell.send("SIGINT").await.unwrap();
-        let mut farewell =
-            last_answers(&PendingTalosCalls::default(), &mut incoming, &mut ends, |said| panic!("{said}")).await;
-        assert_eq!((farewell.cut_short, farewell.end_of(&step("a"), "SIGINT")), (None, outcome));
-        let unknown = farewell.end_of(&step("b"), "SIGINT");
+        signal_tx.send("SIGINT").await.unwrap();
+        let mut outcomes =
+            drain_in_flight(&PendingTalosCalls::default(), &mut incoming, &mut signals, |message| panic!("{message}"))
+                .await;
+        assert_eq!((outcomes.aborted_by, outcomes.take_outcome(&step("a"), "SIGINT")), (None, outcome));
+        let unknown = outcomes.take_outcome(&step("b"), "SIGINT");
         assert!(
-            matches!(&unknown, StepOutcome::Unknown(why) if why.contains("ended by SIGINT, before")),
+            matches!(&unknown, StepOutcome::Unknown(reason) if reason.contains("ended by SIGINT, before")),
             "{unknown:?}"
         );
     }

@@ -1,8 +1,7 @@
-//! Reports to systemd, if it started the program with `Type=notify`: that the program is ready, that the loop runs, and
-//! the state of the cluster that is worst off.
+//! systemd notifications for `Type=notify`: readiness, the watchdog, and the state of the least healthy cluster.
 //!
-//! The loop itself sends the watchdog signal, so systemd restarts a program whose loop hangs. Nothing waits for
-//! systemd. Protocol: sd_notify(3). Left out: sockets without a path, which systemd no longer uses.
+//! The main loop itself sends the watchdog ping, so systemd restarts a daemon whose loop hangs. Never blocks. Protocol:
+//! sd_notify(3). Does not support abstract sockets, which systemd no longer uses.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -10,64 +9,61 @@ use std::time::Duration;
 use defib_engine::time::MonotonicTime;
 
 /// Short enough for a watchdog of ten seconds or more.
-const EVERY: Duration = Duration::from_secs(5);
-/// After this time, the program reports that it is ready in any case, because somebody waits for the service to start.
-const READY_WITHIN: Duration = Duration::from_secs(10);
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
+/// Readiness is reported after this time regardless, because somebody is waiting for the service to start.
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The socket of systemd; `None` if it does not listen.
+/// Sends sd_notify messages. Does nothing without a notification socket.
 #[derive(Debug, Default)]
-pub(super) struct Systemd {
+pub(super) struct SystemdNotifier {
     socket: Option<UnixDatagram>,
-    /// When the loop ran its first turn.
-    began: Option<MonotonicTime>,
-    /// When the last watchdog signal was sent.
-    told: Option<MonotonicTime>,
-    /// systemd knows that the program is ready.
-    ready: bool,
+    first_turn_at: Option<MonotonicTime>,
+    last_ping_at: Option<MonotonicTime>,
+    ready_sent: bool,
 }
 
-impl Systemd {
-    /// Connects to the socket that the environment names.
-    pub(super) fn listening() -> Systemd {
-        let connect = |place: std::ffi::OsString| {
+impl SystemdNotifier {
+    /// Connects to `NOTIFY_SOCKET`, if it is set.
+    pub(super) fn from_env() -> SystemdNotifier {
+        let connect = |path: std::ffi::OsString| {
             let socket = UnixDatagram::unbound()?;
             socket.set_nonblocking(true)?;
-            socket.connect(place).map(|()| socket)
+            socket.connect(path).map(|()| socket)
         };
         let connected = std::env::var_os("NOTIFY_SOCKET").map(connect).transpose();
-        let said = |error: &std::io::Error| tracing::warn!(%error, "systemd cannot be told");
-        Systemd { socket: connected.inspect_err(said).ok().flatten(), ..Systemd::default() }
+        let log_error = |error: &std::io::Error| tracing::warn!(%error, "systemd cannot be told");
+        SystemdNotifier { socket: connected.inspect_err(log_error).ok().flatten(), ..SystemdNotifier::default() }
     }
 
-    /// The loop has run a turn. The program is ready once the state of every cluster is known, or known to be unknown.
-    pub(super) fn turned(
+    /// Called after each turn. The daemon is ready once the state of every cluster is known, or known to be unknown.
+    pub(super) fn on_turn(
         &mut self,
         now: MonotonicTime,
-        knows: impl FnOnce() -> bool,
-        verdict: impl FnOnce() -> String,
+        is_evaluated: impl FnOnce() -> bool,
+        status_text: impl FnOnce() -> String,
     ) {
         if self.socket.is_none() {
             return;
         }
-        let began = *self.began.get_or_insert(now);
-        let ready = !self.ready && (now.since(began) >= READY_WITHIN || knows());
-        if !ready && self.told.is_some_and(|told| now.since(told) < EVERY) {
+        let started = *self.first_turn_at.get_or_insert(now);
+        let ready = !self.ready_sent && (now.since(started) >= READY_TIMEOUT || is_evaluated());
+        if !ready && self.last_ping_at.is_some_and(|last_ping| now.since(last_ping) < WATCHDOG_INTERVAL) {
             return;
         }
-        let first = if ready { "READY=1\n" } else { "" };
-        if self.say(&format!("{first}WATCHDOG=1\nSTATUS={}", verdict().replace('\n', " "))) {
-            self.told = Some(now);
-            self.ready |= ready;
+        let ready_line = if ready { "READY=1\n" } else { "" };
+        if self.send(&format!("{ready_line}WATCHDOG=1\nSTATUS={}", status_text().replace('\n', " "))) {
+            self.last_ping_at = Some(now);
+            self.ready_sent |= ready;
         }
     }
 
-    /// The program ends. This may take two minutes, in which the loop does not run.
-    pub(super) fn ending(&self) {
-        self.say("STOPPING=1");
+    /// Reports the start of shutdown, which may take two minutes without a running loop.
+    pub(super) fn notify_stopping(&self) {
+        self.send("STOPPING=1");
     }
 
     /// Sends a message. Returns whether that worked.
-    fn say(&self, text: &str) -> bool {
+    fn send(&self, text: &str) -> bool {
         let sent = self.socket.as_ref().map(|socket| socket.send(text.as_bytes()));
         if let Some(Err(error)) = &sent {
             tracing::debug!(%error, "systemd was not told");

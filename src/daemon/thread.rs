@@ -10,51 +10,51 @@ use std::time::Duration;
 use tokio::runtime::{Builder, EnterGuard, Handle};
 use tokio::sync::oneshot;
 
-/// How long the end of the thread is awaited.
-const END_WITHIN: Duration = Duration::from_secs(1);
+/// How long `drop` waits for the thread to exit.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The thread. Dropping this ends it and waits for that, so its connections end, too.
+/// Dropping this stops the thread and waits for it, which also closes its connections.
 #[derive(Debug)]
-pub(super) struct Thread {
-    tasks: Handle,
-    end: Option<oneshot::Sender<()>>,
-    ended: Receiver<()>,
+pub(super) struct RuntimeThread {
+    handle: Handle,
+    stop_tx: Option<oneshot::Sender<()>>,
+    exited_rx: Receiver<()>,
 }
 
-impl Thread {
+impl RuntimeThread {
     /// Starts the thread with its first task. The thread ends with that task, or earlier.
     ///
     /// # Errors
     /// The system cannot start a thread.
-    pub(super) fn start(name: &str, work: impl Future<Output = ()> + Send + 'static) -> io::Result<Thread> {
+    pub(super) fn start(name: &str, work: impl Future<Output = ()> + Send + 'static) -> io::Result<RuntimeThread> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let tasks = runtime.handle().clone();
-        let (end, ends) = oneshot::channel::<()>();
-        let (done, ended) = sync_channel::<()>(1);
-        let serves = move || {
+        let handle = runtime.handle().clone();
+        let (stop_tx, stop_rx) = oneshot::channel::<()>();
+        let (exited_tx, exited_rx) = sync_channel::<()>(1);
+        let run = move || {
             runtime.block_on(async {
                 tokio::select! {
                     () = work => {}
-                    _ = ends => {}
+                    _ = stop_rx => {}
                 }
             });
             // Does not wait for tasks that wait for a disk.
             runtime.shutdown_background();
-            drop(done);
+            drop(exited_tx);
         };
-        std::thread::Builder::new().name(name.to_owned()).spawn(serves)?;
-        Ok(Thread { tasks, end: Some(end), ended })
+        std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        Ok(RuntimeThread { handle, stop_tx: Some(stop_tx), exited_rx })
     }
 
     /// Tasks that are spawned while this guard lives run on that thread.
     pub(super) fn enter(&self) -> EnterGuard<'_> {
-        self.tasks.enter()
+        self.handle.enter()
     }
 }
 
-impl Drop for Thread {
+impl Drop for RuntimeThread {
     fn drop(&mut self) {
-        self.end = None;
-        let _ = self.ended.recv_timeout(END_WITHIN);
+        self.stop_tx = None;
+        let _ = self.exited_rx.recv_timeout(JOIN_TIMEOUT);
     }
 }

@@ -1,7 +1,7 @@
-//! Counts for each cluster how long defib watches it, and how long it has an outage.
+//! Counts observed time and outage time per cluster.
 //!
-//! The journal gets the minutes once a minute and at the end, so a crash loses one at most. While the state is unknown,
-//! nothing is counted.
+//! The totals are journaled once a minute and at shutdown, so a crash loses at most one minute. Time in an unknown
+//! state is not counted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,40 +12,39 @@ use defib_engine::time::{ClockReading, MonotonicTime};
 use crate::api::HealthLevel;
 use crate::journal::DailyUptime;
 
-const WRITE_EVERY: Duration = Duration::from_secs(60);
-/// If more time passes at once, defib itself stood still, and saw nothing.
-const STEP_MAX: Duration = Duration::from_secs(90);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
+/// A longer gap means that defib itself was stalled and observed nothing.
+const MAX_GAP: Duration = Duration::from_secs(90);
 const DAY_MS: i64 = 86_400_000;
 
-/// The time that the journal does not have yet.
+/// Uptime totals that are not in the journal yet.
 #[derive(Default)]
-pub(super) struct Uptime {
+pub(super) struct UptimeCounter {
     /// The state of each cluster, and up to when it is counted.
     states: BTreeMap<ClusterId, (HealthLevel, MonotonicTime)>,
     /// By cluster and day: the milliseconds that were watched, and those of an outage.
-    counted: BTreeMap<(ClusterId, i64), (i64, i64)>,
-    taken_at: MonotonicTime,
+    totals: BTreeMap<(ClusterId, i64), (i64, i64)>,
+    flushed_at: MonotonicTime,
 }
 
-impl Uptime {
-    /// The cluster has this state from now on.
-    pub(super) fn changed(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
+impl UptimeCounter {
+    pub(super) fn set_level(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
         if let Some(before) = self.states.insert(cluster.clone(), (level, now.mono)) {
-            self.count(cluster, before, now);
+            self.accumulate(cluster, before, now);
         }
     }
 
     pub(super) fn is_due(&self, now: ClockReading) -> bool {
-        now.mono.since(self.taken_at) >= WRITE_EVERY
+        now.mono.since(self.flushed_at) >= FLUSH_INTERVAL
     }
 
-    /// The minutes up to now. From then on, only the clusters that are `watched` count.
-    pub(super) fn take(&mut self, now: ClockReading, watched: impl Fn(&ClusterId) -> bool) -> Vec<DailyUptime> {
+    /// Returns the totals up to `now`. From then on, only `watched` clusters are counted.
+    pub(super) fn flush(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) -> Vec<DailyUptime> {
         for (cluster, state) in std::mem::take(&mut self.states) {
-            self.count(&cluster, state, now);
-            self.states.extend(watched(&cluster).then_some((cluster, (state.0, now.mono))));
+            self.accumulate(&cluster, state, now);
+            self.states.extend(is_watched(&cluster).then_some((cluster, (state.0, now.mono))));
         }
-        self.taken_at = now.mono;
+        self.flushed_at = now.mono;
         let minutes = |ms: i64| ms as f64 / 60_000.0;
         let day = |((cluster, day), (watched, outage))| DailyUptime {
             cluster,
@@ -53,19 +52,19 @@ impl Uptime {
             watched_minutes: minutes(watched),
             outage_minutes: minutes(outage),
         };
-        std::mem::take(&mut self.counted).into_iter().map(day).collect()
+        std::mem::take(&mut self.totals).into_iter().map(day).collect()
     }
 
-    /// The length comes from the clock that nobody can set. The wall clock only says which day it is.
-    fn count(&mut self, cluster: &ClusterId, (level, since): (HealthLevel, MonotonicTime), now: ClockReading) {
-        let passed = now.mono.since(since);
-        if level == HealthLevel::Unknown || passed > STEP_MAX {
+    /// The duration comes from the monotonic clock. The wall clock only determines the day.
+    fn accumulate(&mut self, cluster: &ClusterId, (level, since): (HealthLevel, MonotonicTime), now: ClockReading) {
+        let elapsed = now.mono.since(since);
+        if level == HealthLevel::Unknown || elapsed > MAX_GAP {
             return;
         }
-        let passed = i64::try_from(passed.as_millis()).unwrap_or_default();
-        let (day, today) = (now.wall.0.div_euclid(DAY_MS), now.wall.0.rem_euclid(DAY_MS).min(passed));
-        for (day, ms) in [(day - 1, passed - today), (day, today)].into_iter().filter(|(_, ms)| *ms > 0) {
-            let (watched, outage) = self.counted.entry((cluster.clone(), day)).or_default();
+        let elapsed = i64::try_from(elapsed.as_millis()).unwrap_or_default();
+        let (day, today) = (now.wall.0.div_euclid(DAY_MS), now.wall.0.rem_euclid(DAY_MS).min(elapsed));
+        for (day, ms) in [(day - 1, elapsed - today), (day, today)].into_iter().filter(|(_, ms)| *ms > 0) {
+            let (watched, outage) = self.totals.entry((cluster.clone(), day)).or_default();
             *watched += ms;
             *outage += if level == HealthLevel::Outage { ms } else { 0 };
         }
@@ -79,18 +78,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outage_counts_for_its_day_and_what_defib_did_not_see_does_not_count() {
+    fn splits_time_by_day_and_skips_unobserved_time() {
         // Midnight comes after 45 s.
         let at = |s: u32| ClockReading {
             mono: MonotonicTime(u64::from(s) * 1_000),
             wall: UnixMs(DAY_MS + (i64::from(s) - 45) * 1_000),
         };
-        let (mut uptime, prod) = (Uptime::default(), "prod".to_owned());
-        let take = |uptime: &mut Uptime, s, stays| -> Vec<_> {
-            uptime.take(at(s), |_| stays).iter().map(|one| (one.day, one.watched_minutes, one.outage_minutes)).collect()
+        let (mut uptime, prod) = (UptimeCounter::default(), "prod".to_owned());
+        let take = |uptime: &mut UptimeCounter, s, still_watched| -> Vec<_> {
+            uptime
+                .flush(at(s), |_| still_watched)
+                .iter()
+                .map(|day| (day.day, day.watched_minutes, day.outage_minutes))
+                .collect()
         };
         for (s, level) in [(0, HealthLevel::Unknown), (15, HealthLevel::Degraded), (30, HealthLevel::Outage)] {
-            uptime.changed(&prod, level, at(s));
+            uptime.set_level(&prod, level, at(s));
         }
         assert!(!uptime.is_due(at(59)) && uptime.is_due(at(60)));
         assert_eq!(take(&mut uptime, 60, true), [(0, 0.5, 0.25), (1, 0.25, 0.25)]);

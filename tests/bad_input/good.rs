@@ -1,4 +1,4 @@
-//! Good input of every kind, to begin with.
+//! Valid input of every kind, used as seeds.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ const CONFIGURATION: &str = "mode: ask\njournal: journal\nlisten: 127.0.0.1:9870
     ports: { apiserver: 6443, etcd: 2379, talos: 50000 }\n    hypervisor: rack1\nhypervisors:\n  rack1:\n    \
     proxmox: { endpoints: [\"https://pve1:8006\"], token-id: defib@pve!watch, token-secret-file: a, ca-file: b }\n";
 
-const FIGURES: &str = "# HELP etcd_server_has_leader Whether.\n# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 1\n\
+const METRICS: &str = "# HELP etcd_server_has_leader Whether.\n# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 1\n\
     etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.001\"} 17\n\
     etcd_disk_wal_fsync_duration_seconds_bucket{le=\"+Inf\"} 4.2e+01 1771286400000\nother{a=\"b\\\"c\"} NaN\n";
 
@@ -38,39 +38,39 @@ const ROWS: &str = "finding {\"finding\":\"apiserver-down\",\"scope\":\"cp1\",\"
     decision {\"run\":\"R-1\",\"playbook\":\"restart-kubelet\",\"node\":\"cp1\",\"passed\":[{\"check\":\"fresh\",\"text\":\"yes\"}]}\n\
     command {\"command\":\"ack\",\"playbook\":\"restart-kubelet\",\"node\":\"cp1\"}\n";
 
-/// To begin with, by the target's name.
-pub(crate) fn input(name: &str) -> Vec<Vec<u8>> {
+/// Returns the seed inputs for the named target.
+pub(crate) fn seed_inputs(name: &str) -> Vec<Vec<u8>> {
     match name {
         "playbook" => BUILTIN_PLAYBOOKS.iter().map(|(_, text)| text.as_bytes().to_vec()).collect(),
         "configuration" => vec![CONFIGURATION.into()],
-        "scenario" => scenarios(),
-        "recording" => vec![recording()],
-        "journal" => vec![journal()],
+        "scenario" => shortest_scenarios(),
+        "recording" => vec![sample_recording()],
+        "journal" => vec![sample_journal()],
         "rows" => vec![ROWS.into()],
-        "figures" => vec![FIGURES.into()],
-        "credentials" => vec![TALOSCONFIG.into(), certificate()],
-        "proxmox" => answers(),
+        "figures" => vec![METRICS.into()],
+        "credentials" => vec![TALOSCONFIG.into(), sample_certificate()],
+        "proxmox" => proxmox_responses(),
         "kubelet-log" => vec![KUBELET_LOG.into()],
         "yaml" => vec![CONFIGURATION.into(), TALOSCONFIG.into(), builtin_text("restart-kubelet").unwrap().into()],
         "query" => vec![b"cluster=prod&limit=50&since=1771286400000&kind=finding&&a".to_vec()],
-        other => panic!("nothing good of {other}"),
+        unknown => panic!("nothing good of {unknown}"),
     }
 }
 
-/// What Proxmox answered.
-fn answers() -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/proxmox/9");
+/// Returns recorded Proxmox responses.
+fn proxmox_responses() -> Vec<Vec<u8>> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/proxmox/9");
     let names = ["cluster_resources_vm", "cluster_status", "node_status", "qemu_101_status_current_full", "tasks_all"];
-    let read = |name| std::fs::read_to_string(folder.join(format!("{name}.json"))).unwrap();
+    let read = |name| std::fs::read_to_string(dir.join(format!("{name}.json"))).unwrap();
     let data =
         |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap()["data"].to_string().into_bytes();
     names.map(read).map(data).to_vec()
 }
 
-/// The shorter scenarios: what matters is their words.
-fn scenarios() -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
-    let mut texts: Vec<Vec<u8>> = std::fs::read_dir(folder)
+/// Returns the shortest scenarios, since only their syntax matters.
+fn shortest_scenarios() -> Vec<Vec<u8>> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
+    let mut texts: Vec<Vec<u8>> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
@@ -82,8 +82,8 @@ fn scenarios() -> Vec<Vec<u8>> {
 }
 
 /// Ten seconds of a modelled cluster.
-fn recording() -> Vec<u8> {
-    let folder = tempfile::tempdir().unwrap();
+fn sample_recording() -> Vec<u8> {
+    let dir = tempfile::tempdir().unwrap();
     let playbooks =
         playbook::load_playbooks(&[("start-kubelet", builtin_text("start-kubelet").unwrap())], None).unwrap();
     let settings = world::model_settings(1, OperatingMode::Act, playbooks);
@@ -97,7 +97,7 @@ fn recording() -> Vec<u8> {
         &SavedState::default(),
         now(0),
         true,
-        RecordingWriter::start(folder.path()).unwrap(),
+        RecordingWriter::start(dir.path()).unwrap(),
     );
     let cluster = CLUSTER.to_owned();
     for second in 1..10 {
@@ -121,21 +121,21 @@ fn recording() -> Vec<u8> {
         }
     }
     drop(recorder);
-    let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap().path();
+    let file = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
     std::fs::read(file).unwrap()
 }
 
-fn journal() -> Vec<u8> {
-    let folder = tempfile::tempdir().unwrap();
-    let journal = Journal::open_simulated(folder.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
+fn sample_journal() -> Vec<u8> {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Journal::open_simulated(dir.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
     let body = serde_json::json!({"finding": "apiserver-down", "scope": "cp1", "change": "raised", "text": "closed"});
     let record = NewRecord { at_ms: 1, cluster: "prod".to_owned(), body: RecordBody::from_columns("finding", &body) };
     journal.append(WriteBatch { records: vec![record], ..WriteBatch::default() }, |result| result.unwrap());
     drop(journal);
-    std::fs::read(folder.path().join("journal.sqlite")).unwrap()
+    std::fs::read(dir.path().join("journal.sqlite")).unwrap()
 }
 
-fn certificate() -> Vec<u8> {
-    let made = rcgen::generate_simple_self_signed(vec!["defib".to_owned()]).unwrap();
-    format!("{}{}", made.cert.pem(), made.signing_key.serialize_pem()).into_bytes()
+fn sample_certificate() -> Vec<u8> {
+    let generated = rcgen::generate_simple_self_signed(vec!["defib".to_owned()]).unwrap();
+    format!("{}{}", generated.cert.pem(), generated.signing_key.serialize_pem()).into_bytes()
 }

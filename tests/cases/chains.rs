@@ -1,15 +1,15 @@
-//! Chains: every cause before every effect that the map gives it, and after it.
+//! Generates causal chains: every cause before and after every effect that the causal map gives it.
 //!
-//! A cause that came first must be the root, however soon the machine stopped answering. A weakness that came after its
-//! supposed effect must never be.
+//! A cause that came first must be the root cause, however soon the machine stopped responding. A weakness that came
+//! after its supposed effect must never be.
 
 use defib_engine::diagnosis::map::{CausalLink, causal_link};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule};
 
-use super::Made;
+use super::GeneratedCase;
 
-/// The findings that a line or a few can plant on cp2, from the ground up.
-const PLANTS: [(&str, &[&str]); 18] = [
+/// The findings that a few scenario lines can inject on cp2, from the lowest layer up.
+const INJECTIONS: [(&str, &[&str]); 18] = [
     ("host-starved", &["machine: steal 70 %"]),
     ("machine-memory-short", &["machine: memory 3 %"]),
     ("machine-disk-full", &["machine: disk 0 %"]),
@@ -30,42 +30,48 @@ const PLANTS: [(&str, &[&str]); 18] = [
     ("apiserver-cannot-use-etcd", &["apiserver: failing etcd"]),
 ];
 
-/// Each judge, the time between cause and effect, and whether the cause comes first.
-pub(super) const JUDGES: [(&str, &str, bool); 4] = [
+/// Each generator's name, the time between cause and effect, and whether the cause comes first.
+pub(super) const GENERATORS: [(&str, &str, bool); 4] = [
     ("chains: a cause 40 s before its effect", "40s", true),
     ("chains: a cause 7 s before its effect", "7s", true),
     ("chains: a weakness 7 s after a fault", "7s", false),
     ("chains: a weakness 40 s after a fault", "40s", false),
 ];
 
-/// The chains of one judge.
-pub(super) fn made(apart: &str, cause_first: bool) -> Vec<Made> {
-    let plants = || PLANTS.iter().filter_map(|(name, lines)| Some((diagnosis::find_rule(name)?, *lines)));
-    let chain = |(cause, planted): (&DiagnosisRule, &[&str]), (effect, shown): (&DiagnosisRule, &[&str])| {
+/// Generates the chains for one entry of [`GENERATORS`].
+pub(super) fn generate(apart: &str, cause_first: bool) -> Vec<GeneratedCase> {
+    let injections = || INJECTIONS.iter().filter_map(|(name, lines)| Some((diagnosis::find_rule(name)?, *lines)));
+    let chain = |(cause, cause_lines): (&DiagnosisRule, &[&str]), (effect, effect_lines): (&DiagnosisRule, &[&str])| {
         // A machine that does not answer shows no other effect.
         let shows =
             effect.class.is_failure() && cause.component != effect.component && cause.component != Component::Machine;
-        let how = causal_link(cause, effect).filter(|_| shows)?;
-        // Without its part, nothing above it works, whichever was seen first.
-        if !cause_first && how == CausalLink::Always {
+        let relation = causal_link(cause, effect).filter(|_| shows)?;
+        // Nothing above a failed component works, whichever was seen first.
+        if !cause_first && relation == CausalLink::Always {
             return None;
         }
-        let [(root, first), (other, second)] =
-            if cause_first { [(cause, planted), (effect, shown)] } else { [(effect, shown), (cause, planted)] };
+        let [(root, first), (later, second)] = if cause_first {
+            [(cause, cause_lines), (effect, effect_lines)]
+        } else {
+            [(effect, effect_lines), (cause, cause_lines)]
+        };
         let lines = |lines: &[&str]| String::from_iter(lines.iter().map(|line| format!("> cp2 {line}\n")));
-        // The first line comes just after defib has asked the machine, so its next turn is as late as it can be.
+        // The first fault comes just after the machine was probed, so its next probe is as late as possible.
         let text = format!(
             "# A chain.\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> run 61s\n{}> run {apart}\n{}> run 45s\n",
             lines(first),
             lines(second)
         );
-        let name = format!("chain {}, {apart} later {}", root.name, other.name);
-        Some(Made { name, text, root: (root.name.to_owned(), "cp2".to_owned()) })
+        let name = format!("chain {}, {apart} later {}", root.name, later.name);
+        Some(GeneratedCase { name, text, root: (root.name.to_owned(), "cp2".to_owned()) })
     };
-    plants().flat_map(|cause| plants().filter_map(move |effect| chain(cause, effect))).collect()
+    injections().flat_map(|cause| injections().filter_map(move |effect| chain(cause, effect))).collect()
 }
 
 #[test]
-fn every_plant_is_a_finding() {
-    assert_eq!(Vec::from_iter(PLANTS.iter().filter(|(name, _)| diagnosis::find_rule(name).is_none())), [&PLANTS[0]; 0]);
+fn every_injection_names_a_rule() {
+    assert_eq!(
+        Vec::from_iter(INJECTIONS.iter().filter(|(name, _)| diagnosis::find_rule(name).is_none())),
+        [&INJECTIONS[0]; 0]
+    );
 }

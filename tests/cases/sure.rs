@@ -1,28 +1,28 @@
-//! Whether *certain*, *likely* and *unsure* mean something: how often the root is the right one after each word.
+//! Checks that *certain*, *likely* and *unsure* are calibrated, by how often the root cause is correct at each level.
 
 use std::collections::BTreeMap;
 
 use defib::api::CauseConfidence;
 
-use super::{Case, Plays};
+use super::{CaseResults, DiagnosisCase};
 
-/// With fewer plays, as when one case is played alone, a share says nothing.
-const PLAYS_MIN: usize = 50;
+/// With fewer plays, as when one case is played alone, a ratio is meaningless.
+const MIN_PLAYS: usize = 50;
 
-/// The words after which the root is right less often than after *unsure*, over all plays of all cases.
-pub(super) fn judge(cases: &[Case], played: &[Plays]) -> Vec<String> {
+/// Returns the confidence levels whose root cause is correct less often than for *unsure*, over all plays of all cases.
+pub(super) fn check_calibration(cases: &[DiagnosisCase], played: &[CaseResults]) -> Vec<String> {
     let mut counts: BTreeMap<CauseConfidence, (usize, usize)> = BTreeMap::new();
     for (case, plays) in cases.iter().zip(played) {
-        for (sure, told) in plays.iter().filter_map(|(_, told)| Some((told.sure?, told))) {
-            let (right, all) = counts.entry(sure).or_default();
-            (*right, *all) = (*right + usize::from(told.answer.root() == case.right.root()), *all + 1);
+        for (confidence, actual) in plays.iter().filter_map(|(_, actual)| Some((actual.confidence?, actual))) {
+            let (correct, total) = counts.entry(confidence).or_default();
+            (*correct, *total) = (*correct + usize::from(actual.diagnosis.root() == case.expected.root()), *total + 1);
         }
     }
-    let (unsure_right, unsure) = counts.get(&CauseConfidence::Unsure).copied().unwrap_or_default();
-    let broken = |(sure, (right, all)): (CauseConfidence, (usize, usize))| {
-        let text = format!("{}: the right root in {right} of {all} plays", sure.name());
+    let (unsure_correct, unsure) = counts.get(&CauseConfidence::Unsure).copied().unwrap_or_default();
+    let broken = |(confidence, (correct, total)): (CauseConfidence, (usize, usize))| {
+        let text = format!("{}: the right root in {correct} of {total} plays", confidence.name());
         println!("{text}");
-        let worse = all.min(unsure) >= PLAYS_MIN && right * unsure < unsure_right * all;
+        let worse = total.min(unsure) >= MIN_PLAYS && correct * unsure < unsure_correct * total;
         worse.then(|| format!("{text}, less often than after unsure"))
     };
     counts.into_iter().filter_map(broken).collect()

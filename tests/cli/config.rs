@@ -1,70 +1,64 @@
-//! The configuration before anything runs: which file is read, what is wrong with it, and what editors know of it.
+//! Tests the configuration before anything runs: which file is read, its errors, and its schema for editors.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::{DEFIB, Stage, read, said};
+use crate::{CliEnv, DEFIB_BIN, decode_output, read_file};
 
 #[test]
-fn a_check_tells_every_mistake_or_what_is_configured() {
-    let stage = Stage::new();
-    let (code, told, complained) = stage.run(&["config", "check"]);
-    assert_eq!((code, complained.as_str()), (0, ""));
-    assert!(told.ends_with("defib.yaml is right: mode act; prod (1 nodes, allowed: restart-kubelet)\n"), "{told}");
+fn config_check_reports_every_error_or_a_summary() {
+    let env = CliEnv::new();
+    let (code, stdout, stderr) = env.run(&["config", "check"]);
+    assert_eq!((code, stderr.as_str()), (0, ""));
+    assert!(stdout.ends_with("defib.yaml is right: mode act; prod (1 nodes, allowed: restart-kubelet)\n"), "{stdout}");
 
-    let other = stage.path("other.yaml");
-    let text = read(&stage.path("defib.yaml")) + "    talos: { talosconfig: gone }\n";
-    std::fs::write(&other, &text).unwrap();
-    let (code, told, complained) = stage.run(&["config", "check", other.to_str().unwrap()]);
-    assert!(code == 2 && told.is_empty() && complained.contains("other.yaml:9:27: talos of prod: "), "{complained}");
-    let (code, _, complained) = stage.run(&["config", "check", "--without-credentials", other.to_str().unwrap()]);
-    assert_eq!((code, complained.as_str()), (0, ""), "as in CI");
-    std::fs::write(&other, text.replace("mode: act", "mode: atc") + "jurnal: x\n").unwrap();
-    let (code, _, complained) = stage.run(&["config", "check", other.to_str().unwrap()]);
-    assert!(
-        code == 2 && complained.contains("other.yaml:1:7: ") && complained.contains("other.yaml:10:1: "),
-        "{complained}"
-    );
+    let other_file = env.path("other.yaml");
+    let text = read_file(&env.path("defib.yaml")) + "    talos: { talosconfig: gone }\n";
+    std::fs::write(&other_file, &text).unwrap();
+    let (code, stdout, stderr) = env.run(&["config", "check", other_file.to_str().unwrap()]);
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos of prod: "), "{stderr}");
+    let (code, _, stderr) = env.run(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);
+    assert_eq!((code, stderr.as_str()), (0, ""), "as in CI");
+    std::fs::write(&other_file, text.replace("mode: act", "mode: atc") + "jurnal: x\n").unwrap();
+    let (code, _, stderr) = env.run(&["config", "check", other_file.to_str().unwrap()]);
+    assert!(code == 2 && stderr.contains("other.yaml:1:7: ") && stderr.contains("other.yaml:10:1: "), "{stderr}");
     let receivers = "notify:\n  - { name: phone, to: ntfy, url-file: topic }\n";
-    std::fs::write(&other, read(&stage.path("defib.yaml")) + receivers).unwrap();
-    let (code, _, complained) = stage.run(&["config", "check", other.to_str().unwrap()]);
-    assert!(
-        code == 2 && complained.contains("other.yaml:10:40: notify phone: the file cannot be used"),
-        "{complained}"
-    );
-    assert!(!stage.journal().exists(), "nothing was begun");
+    std::fs::write(&other_file, read_file(&env.path("defib.yaml")) + receivers).unwrap();
+    let (code, _, stderr) = env.run(&["config", "check", other_file.to_str().unwrap()]);
+    assert!(code == 2 && stderr.contains("other.yaml:10:40: notify phone: the file cannot be used"), "{stderr}");
+    assert!(!env.journal_dir().exists(), "nothing was begun");
 }
 
 #[test]
-fn the_file_that_is_named_comes_first_then_the_environments_then_the_current_folders() {
-    let stage = Stage::new();
-    let folder = stage.path("");
-    let check = |more: &[&str], variable: &str| {
-        let mut command = Command::new(DEFIB);
-        command.args(["config", "check"]).args(more).current_dir(&folder).env("DEFIB_CONFIG", variable);
-        said(command.stdin(Stdio::null()).output().unwrap())
+fn config_path_precedence_is_flag_then_env_then_current_dir() {
+    let env = CliEnv::new();
+    let dir = env.path("");
+    let check = |extra_args: &[&str], variable: &str| {
+        let mut command = Command::new(DEFIB_BIN);
+        command.args(["config", "check"]).args(extra_args).current_dir(&dir).env("DEFIB_CONFIG", variable);
+        decode_output(command.stdin(Stdio::null()).output().unwrap())
     };
-    std::fs::copy(stage.path("defib.yaml"), stage.path("a.yaml")).unwrap();
-    std::fs::copy(stage.path("defib.yaml"), stage.path("b.yaml")).unwrap();
+    std::fs::copy(env.path("defib.yaml"), env.path("a.yaml")).unwrap();
+    std::fs::copy(env.path("defib.yaml"), env.path("b.yaml")).unwrap();
     assert!(check(&[], "").1.starts_with("defib.yaml is right"));
     assert!(check(&[], "a.yaml").1.starts_with("a.yaml is right"));
     assert!(check(&["--config", "b.yaml"], "a.yaml").1.starts_with("b.yaml is right"));
-    let (code, _, complained) = check(&[], "gone.yaml");
-    assert!(code == 2 && complained.starts_with("gone.yaml: cannot be read: "), "{complained}");
-    std::fs::remove_file(stage.path("defib.yaml")).unwrap();
+    let (code, _, stderr) = check(&[], "gone.yaml");
+    assert!(code == 2 && stderr.starts_with("gone.yaml: cannot be read: "), "{stderr}");
+    std::fs::remove_file(env.path("defib.yaml")).unwrap();
     if !Path::new("/etc/defib/defib.yaml").exists() {
-        let (code, _, complained) = check(&[], "");
+        let (code, _, stderr) = check(&[], "");
         for part in
             ["defib.yaml: cannot be read", "/etc/defib/defib.yaml", "--config FILE", "DEFIB_CONFIG", "defib init"]
         {
-            assert!(code == 2 && complained.contains(part), "{part}: {complained}");
+            assert!(code == 2 && stderr.contains(part), "{part}: {stderr}");
         }
     }
 }
 
-/// Reads YAML as editors do (1.2, where `off` and 02:00 are text), and holds it against a schema; a line for each
-/// mistake.
-const JUDGE: &str = r"
+/// Parses YAML as editors do (1.2, where `off` and 02:00 are strings) and validates it against a schema. Prints one
+/// line per violation.
+const VALIDATOR_SCRIPT: &str = r"
 import json, re, sys, yaml
 from jsonschema import Draft202012Validator as Validator
 class Core(yaml.SafeLoader):
@@ -79,22 +73,22 @@ for error in Validator(schema).iter_errors(yaml.load(open(sys.argv[2]), Core)):
 ";
 
 #[test]
-fn a_judge_that_others_wrote_takes_the_example_by_the_schema_and_refuses_mistakes() {
-    let stage = Stage::new();
-    let (code, schema, _) = stage.run(&["config", "schema"]);
+fn external_validator_accepts_the_example_and_rejects_errors() {
+    let env = CliEnv::new();
+    let (code, schema, _) = env.run(&["config", "schema"]);
     assert_eq!(code, 0);
     let Some(python) = defib_harness::python_with("jsonschema, yaml") else { return };
-    std::fs::write(stage.path("schema.json"), &schema).unwrap();
-    let judged = |text: &str| {
-        std::fs::write(stage.path("judged.yaml"), text).unwrap();
+    std::fs::write(env.path("schema.json"), &schema).unwrap();
+    let validate = |text: &str| {
+        std::fs::write(env.path("judged.yaml"), text).unwrap();
         let mut python = Command::new(python);
-        python.args(["-c", JUDGE]).arg(stage.path("schema.json")).arg(stage.path("judged.yaml"));
-        said(python.output().unwrap())
+        python.args(["-c", VALIDATOR_SCRIPT]).arg(env.path("schema.json")).arg(env.path("judged.yaml"));
+        decode_output(python.output().unwrap())
     };
-    let example = read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/defib.example.yaml"));
-    let (code, mistakes, complained) = judged(&example);
-    assert_eq!((code, mistakes.as_str()), (0, ""), "{complained}");
-    for (from, to, place) in [
+    let example = read_file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/defib.example.yaml"));
+    let (code, violations, stderr) = validate(&example);
+    assert_eq!((code, violations.as_str()), (0, ""), "{stderr}");
+    for (from, to, location) in [
         ("\nmode: observe", "\nmode: atc", "$.mode"),
         ("\njournal:", "\njurnal:", "jurnal"),
         ("keep: 14", "keep: 0", "$.clusters[0].snapshots.keep"),
@@ -105,121 +99,119 @@ fn a_judge_that_others_wrote_takes_the_example_by_the_schema_and_refuses_mistake
         ("- { name: cp1, address: 192.0.2.1 }", "- { name: cp1 }", "$.clusters[0].nodes[0]"),
     ] {
         assert!(example.contains(from), "{from}");
-        let (_, mistakes, _) = judged(&example.replacen(from, to, 1));
-        assert!(mistakes.lines().count() >= 1 && mistakes.contains(place), "{to}: {mistakes}");
+        let (_, violations, _) = validate(&example.replacen(from, to, 1));
+        assert!(violations.lines().count() >= 1 && violations.contains(location), "{to}: {violations}");
     }
 }
 
 #[test]
-fn files_from_windows_are_read_and_what_came_along_with_a_value_is_named() {
-    let stage = Stage::new();
-    stage.configure("notify:\n  - { name: phone, to: ntfy, url-file: url, token-file: token }\n");
-    let text = read(&stage.path("defib.yaml"));
+fn windows_files_are_read_and_stray_characters_are_reported() {
+    let env = CliEnv::new();
+    env.append_config("notify:\n  - { name: phone, to: ntfy, url-file: url, token-file: token }\n");
+    let text = read_file(&env.path("defib.yaml"));
     let write = |name: &str, text: &str| {
         let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        std::fs::write(stage.path(name), utf16).unwrap();
+        std::fs::write(env.path(name), utf16).unwrap();
     };
     write("defib.yaml", &text.replace('\n', "\r\n"));
     write("url", "http://127.0.0.1:8080/topic\r\n");
     write("token", "tk_abc123\r\n");
-    let (code, _, complained) = stage.run(&["config", "check"]);
-    assert_eq!((code, complained.as_str()), (0, ""));
+    let (code, _, stderr) = env.run(&["config", "check"]);
+    assert_eq!((code, stderr.as_str()), (0, ""));
 
     write("url", "http://127.0.0.1:180800/topic");
     write("token", "Bearer tk_abc123");
-    let (code, _, complained) = stage.run(&["config", "check"]);
+    let (code, _, stderr) = env.run(&["config", "check"]);
     for part in ["10:40: notify phone: the port of the address", "10:57: notify phone: ", "begins with `Bearer`"] {
-        assert!(code == 2 && complained.contains(part) && !complained.contains("abc123"), "{part}: {complained}");
+        assert!(code == 2 && stderr.contains(part) && !stderr.contains("abc123"), "{part}: {stderr}");
     }
     write("defib.yaml", &text.replace("name: cp1", "name:\u{a0}cp1"));
-    let (_, _, complained) = stage.run(&["config", "check"]);
-    assert!(complained.contains("column 20 has a no-break space"), "{complained}");
+    let (_, _, stderr) = env.run(&["config", "check"]);
+    assert!(stderr.contains("column 20 has a no-break space"), "{stderr}");
 }
 
 #[test]
-fn every_file_in_the_folder_of_playbooks_is_read_or_named() {
-    let stage = Stage::new();
-    let strict = stage.run(&["playbook", "show", "start-kubelet"]).1.replace("name: start", "# Ours.\nname: start");
-    std::fs::create_dir_all(stage.path("mine/old")).unwrap();
+fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
+    let env = CliEnv::new();
+    let strict = env.run(&["playbook", "show", "start-kubelet"]).1.replace("name: start", "# Ours.\nname: start");
+    std::fs::create_dir_all(env.path("mine/old")).unwrap();
     for name in ["start-kubelet.YAML", "start-kubelet.yaml.txt", ".start-kubelet.yaml.swp"] {
-        std::fs::write(stage.path("mine").join(name), &strict).unwrap();
+        std::fs::write(env.path("mine").join(name), &strict).unwrap();
     }
-    stage.configure("playbooks: mine\n");
-    assert!(stage.run(&["playbook", "show", "start-kubelet"]).1.contains("# Ours."));
+    env.append_config("playbooks: mine\n");
+    assert!(env.run(&["playbook", "show", "start-kubelet"]).1.contains("# Ours."));
     for command in [["config", "check"], ["playbook", "lint"], ["playbook", "list"]] {
-        let (code, _, complained) = stage.run(&command);
-        assert!(code == 0 && complained.contains("mine: old, start-kubelet.yaml.txt. The name"), "{complained}");
+        let (code, _, stderr) = env.run(&command);
+        assert!(code == 0 && stderr.contains("mine: old, start-kubelet.yaml.txt. The name"), "{stderr}");
     }
 }
 
 #[test]
 fn a_name_that_a_browser_or_a_command_cannot_use_is_warned_of() {
-    let stage = Stage::new();
-    let text = read(&stage.path("defib.yaml"));
+    let env = CliEnv::new();
+    let text = read_file(&env.path("defib.yaml"));
     for (name, cause) in [("..", "a browser takes it for a folder"), ("-prod", "begins with a dash")] {
-        std::fs::write(stage.path("defib.yaml"), text.replace("name: prod", &format!("name: '{name}'"))).unwrap();
-        let (code, _, complained) = stage.run(&["config", "check"]);
-        assert!(code == 0 && complained.contains("needs another name") && complained.contains(cause), "{complained}");
+        std::fs::write(env.path("defib.yaml"), text.replace("name: prod", &format!("name: '{name}'"))).unwrap();
+        let (code, _, stderr) = env.run(&["config", "check"]);
+        assert!(code == 0 && stderr.contains("needs another name") && stderr.contains(cause), "{stderr}");
     }
 }
 
 #[test]
 fn init_writes_or_names_every_machine_of_a_talosconfig() {
-    let stage = Stage::new();
+    let env = CliEnv::new();
     let init = |keys: &str| {
-        std::fs::write(stage.path("talosconfig"), format!("context: lab\ncontexts: {{ lab: {{ {keys} }} }}\n"))
-            .unwrap();
-        let file = stage.path("talosconfig");
-        let (code, text, complained) =
-            stage.run(&["init", "--offline", "-o", "-", "--talosconfig", file.to_str().unwrap()]);
-        assert_eq!(code, 0, "{complained}");
+        std::fs::write(env.path("talosconfig"), format!("context: lab\ncontexts: {{ lab: {{ {keys} }} }}\n")).unwrap();
+        let file = env.path("talosconfig");
+        let (code, text, stderr) = env.run(&["init", "--offline", "-o", "-", "--talosconfig", file.to_str().unwrap()]);
+        assert_eq!(code, 0, "{stderr}");
         let nodes = text.lines().filter_map(|line| line.split("address: \"127.0.1.").nth(1)?.split('"').next());
-        (nodes.collect::<Vec<_>>().join(" "), complained)
+        (nodes.collect::<Vec<_>>().join(" "), stderr)
     };
     for (keys, nodes, complaint) in [
         ("endpoints: [cp1.example, 127.0.1.2, 127.0.1.3]", "2 3", "left out: cp1.example."),
         ("endpoints: [127.0.1.100], nodes: [127.0.1.1, 127.0.1.2, 127.0.1.3]", "1 2 3", "remove the workers"),
         ("endpoints: [127.0.1.1, 127.0.1.2], nodes: [127.0.1.2, 127.0.1.7]", "1 2", "left out: 127.0.1.7."),
     ] {
-        let (written, complained) = init(keys);
-        assert!(written == nodes && complained.contains(complaint), "{keys}: {written}: {complained}");
+        let (written, stderr) = init(keys);
+        assert!(written == nodes && stderr.contains(complaint), "{keys}: {written}: {stderr}");
     }
     let ten: Vec<String> = (1..=10).map(|number| format!("127.0.1.{number}")).collect();
     assert!(init(&format!("endpoints: [{}]", ten.join(", "))).1.contains("left out: 127.0.1.10."));
 }
 
 #[test]
-fn a_file_that_allows_a_playbook_in_vain_fails_the_check_with_what_to_write() {
-    let stage = Stage::new();
-    let text = read(&stage.path("defib.yaml"));
+fn ineffective_arm_entry_fails_the_check_with_a_fix() {
+    let env = CliEnv::new();
+    let text = read_file(&env.path("defib.yaml"));
     let check = |lines: &str| {
-        std::fs::write(stage.path("defib.yaml"), text.replace("arm: [restart-kubelet]", lines)).unwrap();
-        stage.run(&["config", "check", "--without-credentials"])
+        std::fs::write(env.path("defib.yaml"), text.replace("arm: [restart-kubelet]", lines)).unwrap();
+        env.run(&["config", "check", "--without-credentials"])
     };
-    let (code, told, complained) = check("arm: [start-kubelet, restart-kubelet]");
-    assert!(code == 2 && told.is_empty() && complained.contains("What to do: "), "{complained}");
-    let lines = complained.split_once("in the cluster prod, write `").unwrap().1;
-    let (code, told, complained) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
-    assert!(code == 0 && told.contains("allowed: start-kubelet, restart-kubelet"), "{told}{complained}");
+    let (code, stdout, stderr) = check("arm: [start-kubelet, restart-kubelet]");
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("What to do: "), "{stderr}");
+    let lines = stderr.split_once("in the cluster prod, write `").unwrap().1;
+    let (code, stdout, stderr) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
+    assert!(code == 0 && stdout.contains("allowed: start-kubelet, restart-kubelet"), "{stdout}{stderr}");
 }
 
 #[test]
 fn a_pipe_gets_one_line_for_each_story() {
-    let stage = Stage::new();
-    let (_, listed) = stage.json(&["rehearse", "--list", "--output", "json"]);
+    let env = CliEnv::new();
+    let (_, listed) = env.run_json(&["rehearse", "--list", "--output", "json"]);
     let names: Vec<&str> =
-        listed["stories"].as_array().unwrap().iter().map(|one| one["story"].as_str().unwrap()).collect();
-    let (_, text, _) = stage.run(&["rehearse", "--list"]);
+        listed["stories"].as_array().unwrap().iter().map(|story| story["story"].as_str().unwrap()).collect();
+    let (_, text, _) = env.run(&["rehearse", "--list"]);
     assert_eq!(text.lines().skip(1).map(|line| line.split(' ').next().unwrap()).collect::<Vec<_>>(), names);
 }
 
 #[test]
 fn a_value_that_yaml_reads_as_a_comment_gets_a_warning() {
-    let stage = Stage::new();
-    let text = read(&stage.path("defib.yaml"));
+    let env = CliEnv::new();
+    let text = read_file(&env.path("defib.yaml"));
     let check = |owner: &str| {
-        std::fs::write(stage.path("defib.yaml"), format!("{text}    owner: {owner}\n")).unwrap();
-        let (code, _, stderr) = stage.run(&["config", "check"]);
+        std::fs::write(env.path("defib.yaml"), format!("{text}    owner: {owner}\n")).unwrap();
+        let (code, _, stderr) = env.run(&["config", "check"]);
         assert_eq!(code, 0, "{stderr}");
         stderr
     };

@@ -1,4 +1,4 @@
-//! The doors of the program: who finds a place, who is believed, how it is ended, and that what it says arrives.
+//! Tests the daemon's interfaces: connection limits, authentication, signals, and output errors.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,123 +10,128 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::{DEFIB, Daemon, Stage, await_that, exchange, exchange_at, has_root, reserve_port, said};
+use super::{
+    ChildGuard, CliEnv, DEFIB_BIN, decode_output, has_root, http_exchange, http_exchange_at, reserve_port, wait_until,
+};
 
 /// A right-to-left override: it makes a terminal show what follows backwards.
-const TURNS: char = '\u{202e}';
+const RTL_OVERRIDE: char = '\u{202e}';
 
 #[test]
-fn programs_are_answered_at_once_whoever_else_is_connected() {
-    let stage = Stage::new();
-    let _daemon = stage.daemon();
-    let connect = || TcpStream::connect(("127.0.0.1", stage.port)).unwrap();
-    for said in ["", "GET / HTTP/1.1\r\nX: ", "GET /events?cluster=prod HTTP/1.1\r\nHost: localhost\r\n\r\n"] {
-        let crowd: Vec<TcpStream> = (0..500)
+fn monitoring_endpoints_respond_despite_many_open_connections() {
+    let env = CliEnv::new();
+    let _daemon = env.start_daemon();
+    let connect = || TcpStream::connect(("127.0.0.1", env.port)).unwrap();
+    for request in ["", "GET / HTTP/1.1\r\nX: ", "GET /events?cluster=prod HTTP/1.1\r\nHost: localhost\r\n\r\n"] {
+        let connections: Vec<TcpStream> = (0..500)
             .map(|_| {
-                let mut one = connect();
-                // Reset already, where others came after it.
-                let _ = one.write_all(said.as_bytes());
-                one
+                let mut stream = connect();
+                // The connection may already have been reset in favour of later ones.
+                let _ = stream.write_all(request.as_bytes());
+                stream
             })
             .collect();
         for path in ["/metrics", "/healthz", "/readyz"] {
             let began = Instant::now();
-            let answer = exchange(&stage, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
-            assert!(answer.starts_with("HTTP/1.1 "), "{said:?} {path}: {answer}");
+            let response = http_exchange(&env, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
+            assert!(response.starts_with("HTTP/1.1 "), "{request:?} {path}: {response}");
             // The other connections time out after five seconds.
             defib_harness::nightly_time_limit(began.elapsed(), Duration::from_secs(3));
         }
-        drop(crowd);
+        drop(connections);
     }
 }
 
 #[test]
-fn a_pause_finds_a_place_on_the_socket() {
-    let stage = Stage::new();
-    let _daemon = stage.daemon();
+fn pause_succeeds_despite_many_socket_connections() {
+    let env = CliEnv::new();
+    let _daemon = env.start_daemon();
     let follow = b"GET /api/v1/events HTTP/1.1\r\nHost: x\r\n\r\n";
-    let crowd: Vec<UnixStream> = (0..100)
+    let connections: Vec<UnixStream> = (0..100)
         .map(|number| {
-            let mut one = UnixStream::connect(stage.journal().join("defib.sock")).unwrap();
-            let _ = if number % 2 == 0 { one.write_all(follow) } else { Ok(()) };
-            one
+            let mut stream = UnixStream::connect(env.journal_dir().join("defib.sock")).unwrap();
+            let _ = if number % 2 == 0 { stream.write_all(follow) } else { Ok(()) };
+            stream
         })
         .collect();
     let began = Instant::now();
-    let (code, _, complained) = stage.run(&["pause", "--reason", "racks", "--for", "1h"]);
-    assert_eq!(code, 0, "{complained}");
+    let (code, _, stderr) = env.run(&["pause", "--reason", "racks", "--for", "1h"]);
+    assert_eq!(code, 0, "{stderr}");
     defib_harness::nightly_time_limit(began.elapsed(), Duration::from_secs(4));
-    drop(crowd);
+    drop(connections);
 }
 
 #[test]
-fn every_signal_that_would_kill_it_ends_it_with_its_journal_closed() {
+fn fatal_signals_shut_down_cleanly() {
     for signal in [Signal::SIGUSR1, Signal::SIGUSR2] {
-        let stage = Stage::new();
-        let mut daemon = stage.daemon();
+        let env = CliEnv::new();
+        let mut daemon = env.start_daemon();
         daemon.signal(signal);
         assert_eq!(daemon.0.wait().unwrap().code(), Some(0), "{signal}");
-        let (_, history, _) = stage.run(&["history"]);
+        let (_, history, _) = env.run(&["history"]);
         assert!(history.contains(&format!("ended by {signal}")), "{history}");
     }
-    // `nohup` is obeyed.
-    let stage = Stage::new();
+    // `nohup` is respected.
+    let env = CliEnv::new();
     let mut command = Command::new("nohup");
-    command.arg(DEFIB).arg("--config").arg(stage.path("defib.yaml")).arg("run");
+    command.arg(DEFIB_BIN).arg("--config").arg(env.path("defib.yaml")).arg("run");
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let daemon = Daemon(child);
-    await_that("it runs", || stage.run(&["status"]).1.contains("defib runs"));
+    let daemon = ChildGuard(child);
+    wait_until("it runs", || env.run(&["status"]).1.contains("defib runs"));
     daemon.signal(Signal::SIGHUP);
-    assert_eq!(stage.run(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "it still runs");
-    assert_eq!(daemon.end().1, 0);
+    assert_eq!(env.run(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "it still runs");
+    assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
-fn no_umask_opens_what_it_makes() {
-    let stage = Stage::new();
-    std::fs::create_dir(stage.journal()).unwrap();
+fn socket_is_private_under_any_umask() {
+    let env = CliEnv::new();
+    std::fs::create_dir(env.journal_dir()).unwrap();
     let mut command = Command::new("sh");
-    command.args(["-c", "umask 0; exec \"$0\" --config \"$1\" run", DEFIB]).arg(stage.path("defib.yaml"));
+    command.args(["-c", "umask 0; exec \"$0\" --config \"$1\" run", DEFIB_BIN]).arg(env.path("defib.yaml"));
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let _daemon = Daemon(child);
-    let socket = stage.journal().join("defib.sock");
-    await_that("the socket is there", || socket.exists());
+    let _daemon = ChildGuard(child);
+    let socket = env.journal_dir().join("defib.sock");
+    wait_until("the socket is there", || socket.exists());
     assert_eq!(socket.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-    assert!(!stage.journal().join(".defib.sock.new").exists());
+    assert!(!env.journal_dir().join(".defib.sock.new").exists());
 }
 
 #[test]
-fn a_strangers_socket_is_refused_by_name() {
+fn socket_of_another_user_is_rejected_and_the_user_is_named() {
     if !has_root() {
         return;
     }
-    let (stage, theirs) = (Stage::new(), Stage::new());
+    let (env, other_env) = (CliEnv::new(), CliEnv::new());
     let nobody = 65_534;
-    std::os::unix::fs::chown(theirs.folder.path(), Some(nobody), Some(nobody)).unwrap();
-    std::os::unix::fs::chown(theirs.path("defib.yaml"), Some(nobody), Some(nobody)).unwrap();
-    // A copy: the program may lie where only we may go.
-    let program = theirs.path("defib");
-    std::fs::copy(DEFIB, &program).unwrap();
-    let mut command = Command::new(&program);
-    command.arg("--config").arg(theirs.path("defib.yaml")).arg("run").uid(nobody).gid(nobody);
-    let _daemon = Daemon(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    await_that("root believes the owner of the journal's folder", || theirs.run(&["status"]).1.contains("defib runs"));
+    std::os::unix::fs::chown(other_env.dir.path(), Some(nobody), Some(nobody)).unwrap();
+    std::os::unix::fs::chown(other_env.path("defib.yaml"), Some(nobody), Some(nobody)).unwrap();
+    // Use a copy, because the binary may be in a directory that only we can access.
+    let binary = other_env.path("defib");
+    std::fs::copy(DEFIB_BIN, &binary).unwrap();
+    let mut command = Command::new(&binary);
+    command.arg("--config").arg(other_env.path("defib.yaml")).arg("run").uid(nobody).gid(nobody);
+    let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    wait_until("root believes the owner of the journal's folder", || {
+        other_env.run(&["status"]).1.contains("defib runs")
+    });
 
-    std::fs::create_dir(stage.journal()).unwrap();
-    std::os::unix::fs::symlink(theirs.journal().join("defib.sock"), stage.journal().join("defib.sock")).unwrap();
-    for arguments in [&["pause", "--reason", "secret", "--for", "1h"][..], &["status"], &["explain"]] {
-        let (code, told, complained) = stage.run(arguments);
-        assert_eq!((code, told.contains("defib runs")), (4, false), "{arguments:?}: {told}{complained}");
-        let named = complained.contains("nobody@") || complained.contains("uid 65534@");
-        assert!(named && complained.contains("neither root, nor you"), "{arguments:?}: {complained}");
+    std::fs::create_dir(env.journal_dir()).unwrap();
+    std::os::unix::fs::symlink(other_env.journal_dir().join("defib.sock"), env.journal_dir().join("defib.sock"))
+        .unwrap();
+    for args in [&["pause", "--reason", "secret", "--for", "1h"][..], &["status"], &["explain"]] {
+        let (code, stdout, stderr) = env.run(args);
+        assert_eq!((code, stdout.contains("defib runs")), (4, false), "{args:?}: {stdout}{stderr}");
+        let named = stderr.contains("nobody@") || stderr.contains("uid 65534@");
+        assert!(named && stderr.contains("neither root, nor you"), "{args:?}: {stderr}");
     }
-    assert!(theirs.pauses().is_empty());
+    assert!(other_env.pauses().is_empty());
 }
 
 #[test]
-fn output_that_does_not_arrive_is_a_failure_and_a_reader_that_has_enough_is_none() {
-    let stage = Stage::new();
-    stage.daemon().end();
+fn write_error_fails_but_a_closed_pipe_does_not() {
+    let env = CliEnv::new();
+    env.start_daemon().terminate();
     let commands: [&[&str]; 8] = [
         &["history"],
         &["history", "--output", "json"],
@@ -137,60 +142,61 @@ fn output_that_does_not_arrive_is_a_failure_and_a_reader_that_has_enough_is_none
         &["--help"],
         &["--version"],
     ];
-    for arguments in commands {
+    for args in commands {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
-        let (code, _, complained) = said(stage.command(arguments).stdout(full).output().unwrap());
-        assert_eq!(code, 4, "{arguments:?}: {complained}");
-        assert_eq!(complained.matches("cannot be written").count(), 1, "{arguments:?}: {complained}");
+        let (code, _, stderr) = decode_output(env.command(args).stdout(full).output().unwrap());
+        assert_eq!(code, 4, "{args:?}: {stderr}");
+        assert_eq!(stderr.matches("cannot be written").count(), 1, "{args:?}: {stderr}");
 
-        let mut child = stage.command(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = env.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
-        let mut complained = String::new();
-        child.stderr.take().unwrap().read_to_string(&mut complained).unwrap();
-        assert_eq!((child.wait().unwrap().code(), complained.as_str()), (Some(0), ""), "{arguments:?}");
+        let mut stderr = String::new();
+        child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+        assert_eq!((child.wait().unwrap().code(), stderr.as_str()), (Some(0), ""), "{args:?}");
     }
 }
 
 #[test]
-fn what_a_terminal_would_obey_reaches_no_reader() {
-    let stage = Stage::new();
-    let mut daemon = stage.daemon();
-    let reason = format!("racks{TURNS}\u{9b}\u{200b}\u{2028}moved");
-    let (code, _, complained) = stage.run(&["pause", "--reason", &reason, "--for", "1h"]);
-    assert_eq!(code, 0, "{complained}");
-    let page = exchange(&stage, "GET /clusters/prod HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    let api = exchange(&stage, "GET /api/v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    let (_, status, _) = stage.run(&["status"]);
-    let (_, history, _) = stage.run(&["history"]);
-    let (_, json, _) = stage.run(&["history", "--output", "json"]);
-    for shown in [&page, &api, &status, &history, &json] {
-        assert!(shown.contains("racks\\u202e"), "{shown}");
-        let hidden = |letter: char| letter == TURNS || ('\u{80}'..'\u{a0}').contains(&letter);
-        assert!(!shown.contains(hidden) && !shown.contains(['\u{200b}', '\u{2028}']), "{shown}");
+fn terminal_control_characters_are_escaped_everywhere() {
+    let env = CliEnv::new();
+    let mut daemon = env.start_daemon();
+    let reason = format!("racks{RTL_OVERRIDE}\u{9b}\u{200b}\u{2028}moved");
+    let (code, _, stderr) = env.run(&["pause", "--reason", &reason, "--for", "1h"]);
+    assert_eq!(code, 0, "{stderr}");
+    let page = http_exchange(&env, "GET /clusters/prod HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let api = http_exchange(&env, "GET /api/v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let (_, status, _) = env.run(&["status"]);
+    let (_, history, _) = env.run(&["history"]);
+    let (_, json, _) = env.run(&["history", "--output", "json"]);
+    for output in [&page, &api, &status, &history, &json] {
+        assert!(output.contains("racks\\u202e"), "{output}");
+        let hidden = |ch: char| ch == RTL_OVERRIDE || ('\u{80}'..'\u{a0}').contains(&ch);
+        assert!(!output.contains(hidden) && !output.contains(['\u{200b}', '\u{2028}']), "{output}");
     }
-    let kept = stage.pauses()[0]["reason"].as_str().unwrap().to_owned();
-    assert!(kept.starts_with(&format!("racks{TURNS}")), "JSON says what it was: {kept}");
-    let (code, _, complained) = stage.run(&["explain", &format!("pr{TURNS}od")]);
-    assert!(code == 2 && complained.contains("pr\\u202eod"), "{complained}");
+    let stored = env.pauses()[0]["reason"].as_str().unwrap().to_owned();
+    assert!(stored.starts_with(&format!("racks{RTL_OVERRIDE}")), "JSON says what it was: {stored}");
+    let (code, _, stderr) = env.run(&["explain", &format!("pr{RTL_OVERRIDE}od")]);
+    assert!(code == 2 && stderr.contains("pr\\u202eod"), "{stderr}");
     daemon.signal(Signal::SIGTERM);
-    assert!(!daemon.complained().contains(TURNS));
+    assert!(!daemon.read_stderr().contains(RTL_OVERRIDE));
 }
 
 #[test]
-fn an_incident_that_has_ended_has_an_address_with_the_report_of_the_command_line() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), reserve_port());
-    let kept = folder.path().join("kept");
-    let mut command = Command::new(DEFIB);
+fn closed_incident_has_a_url_with_the_cli_report() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), reserve_port());
+    let journal_dir = dir.path().join("kept");
+    let mut command = Command::new(DEFIB_BIN);
     command.args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
-    let command = command.arg("--journal").arg(&kept).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut daemon = Daemon(command.spawn().unwrap());
+    let command = command.arg("--journal").arg(&journal_dir).stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut daemon = ChildGuard(command.spawn().unwrap());
     let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().contains("it goes on")));
-    let defib = |arguments: &[&str]| said(Command::new(DEFIB).args(arguments).current_dir(&kept).output().unwrap());
-    let get = |path: &str| exchange_at(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
+    let defib =
+        |args: &[&str]| decode_output(Command::new(DEFIB_BIN).args(args).current_dir(&journal_dir).output().unwrap());
+    let get = |path: &str| http_exchange_at(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
     let address = "/clusters/model/incidents/I-1";
-    await_that("the healthy page links to the last outage", || get("/clusters/model").contains(address));
-    await_that("the uptime is counted", || get("/clusters/model").contains(" of outage in the "));
+    wait_until("the healthy page links to the last outage", || get("/clusters/model").contains(address));
+    wait_until("the uptime is counted", || get("/clusters/model").contains(" of outage in the "));
 
     let report: serde_json::Value = serde_json::from_str(&defib(&["report", "I-1", "-o", "json"]).1).unwrap();
     let outage = report["summary"][0]["text"].as_str().unwrap().split(": ").next().unwrap();
@@ -205,29 +211,37 @@ fn an_incident_that_has_ended_has_an_address_with_the_report_of_the_command_line
 
 #[test]
 fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
-    let stage = Stage::new();
+    let env = CliEnv::new();
     let port = reserve_port();
-    std::fs::write(stage.path("token"), "one\n").unwrap();
-    stage.configure(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, token-file: token }}\n"));
-    let _daemon = stage.daemon();
-    let ask = |line: &str, token: &str| {
-        let answer = exchange_at(port, &format!("{line} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n"));
-        answer.split(' ').nth(1).unwrap_or_default().to_owned()
+    std::fs::write(env.path("token"), "one\n").unwrap();
+    env.append_config(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, token-file: token }}\n"));
+    let _daemon = env.start_daemon();
+    let status_of = |line: &str, token: &str| {
+        let response = http_exchange_at(port, &format!("{line} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n"));
+        response.split(' ').nth(1).unwrap_or_default().to_owned()
     };
-    await_that("every cluster was judged", || ask("GET /readyz", "one") == "200");
+    wait_until("every cluster was judged", || status_of("GET /readyz", "one") == "200");
     for path in ["/metrics", "/healthz"] {
         let line = format!("GET {path}");
-        assert_eq!([ask(&line, "one"), ask(&line, "two"), ask(&line, "")], ["200", "401", "401"], "{path}");
+        assert_eq!(
+            [status_of(&line, "one"), status_of(&line, "two"), status_of(&line, "")],
+            ["200", "401", "401"],
+            "{path}"
+        );
     }
-    assert!(exchange_at(port, "GET /metrics HTTP/1.0\r\n\r\n").contains("401 Unauthorized"));
+    assert!(http_exchange_at(port, "GET /metrics HTTP/1.0\r\n\r\n").contains("401 Unauthorized"));
     for line in ["GET /", "GET /clusters/prod", "GET /api/v1/status", "POST /clusters/prod/pause"] {
-        assert_eq!(ask(line, "one"), "404", "{line}");
+        assert_eq!(status_of(line, "one"), "404", "{line}");
     }
-    std::fs::write(stage.path("token"), "two\n").unwrap();
-    assert_eq!([ask("GET /metrics", "two"), ask("GET /metrics", "one")], ["200", "401"], "a new token is read");
-    std::fs::remove_file(stage.path("token")).unwrap();
-    assert_eq!(ask("GET /metrics", "two"), "", "without its token nobody is served");
-    let (_, _, complained) = stage.run(&["check"]);
-    let said = "metrics-listen serves nobody: the file that `token-file` names cannot be read: No such file";
-    assert!(complained.contains("defib.yaml:9:") && complained.contains(said), "{complained}");
+    std::fs::write(env.path("token"), "two\n").unwrap();
+    assert_eq!(
+        [status_of("GET /metrics", "two"), status_of("GET /metrics", "one")],
+        ["200", "401"],
+        "a new token is read"
+    );
+    std::fs::remove_file(env.path("token")).unwrap();
+    assert_eq!(status_of("GET /metrics", "two"), "", "without its token nobody is served");
+    let (_, _, stderr) = env.run(&["check"]);
+    let expected = "metrics-listen serves nobody: the file that `token-file` names cannot be read: No such file";
+    assert!(stderr.contains("defib.yaml:9:") && stderr.contains(expected), "{stderr}");
 }

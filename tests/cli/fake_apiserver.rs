@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// It runs until the test program ends.
+/// Runs until the test process exits.
 pub(super) struct FakeApiServer {
     status: Arc<AtomicU16>,
 }
@@ -29,8 +29,8 @@ impl FakeApiServer {
                     while stream.read_line(&mut line).is_ok_and(|read| read > 0) {
                         if std::mem::take(&mut line) == "\r\n" {
                             let status = status.load(Ordering::SeqCst);
-                            let answer = format!("HTTP/1.1 {status} Status\r\ncontent-length: 2\r\n\r\nok");
-                            let _ = stream.get_mut().write_all(answer.as_bytes());
+                            let response = format!("HTTP/1.1 {status} Status\r\ncontent-length: 2\r\n\r\nok");
+                            let _ = stream.get_mut().write_all(response.as_bytes());
                         }
                     }
                 });
@@ -39,8 +39,8 @@ impl FakeApiServer {
         server
     }
 
-    /// Changes the status of all later answers.
-    pub(super) fn answer_with(&self, status: u16) {
+    /// Changes the status of all later responses.
+    pub(super) fn set_status(&self, status: u16) {
         self.status.store(status, Ordering::SeqCst);
     }
 }

@@ -1,32 +1,32 @@
-//! The first ten minutes: `defib` alone, the help, the completions, colours, and what `init` finds by itself.
+//! Tests the first-run experience: `defib` without arguments, help, completions, colours, and what `init` detects.
 
 use std::process::Command;
 
-use super::{DEFIB, Stage, read, said};
+use super::{CliEnv, DEFIB_BIN, decode_output, read_file};
 
 #[test]
-fn defib_alone_says_what_to_do_next_on_this_host() {
-    let stage = Stage::new();
-    let (code, text, _) = stage.run(&[]);
+fn no_arguments_prints_the_next_step_for_this_host() {
+    let env = CliEnv::new();
+    let (code, text, _) = env.run(&[]);
     assert!(code == 2 && text.contains("does not run") && text.contains("defib.yaml check "), "{text}");
-    let daemon = stage.daemon();
-    assert!(stage.run(&[]).1.contains("defib.yaml top "));
+    let daemon = env.start_daemon();
+    assert!(env.run(&[]).1.contains("defib.yaml top "));
     drop(daemon);
-    std::fs::remove_file(stage.path("defib.yaml")).unwrap();
-    let text = stage.run(&[]).1;
+    std::fs::remove_file(env.path("defib.yaml")).unwrap();
+    let text = env.run(&[]).1;
     assert!(text.contains("\n  defib rehearse ") && text.contains("\n  defib init "), "{text}");
 }
 
 #[test]
 fn help_is_a_command_and_lists_every_command_in_a_group() {
-    let stage = Stage::new();
-    assert_eq!(stage.run(&["help", "check"]), stage.run(&["check", "--help"]));
-    let (code, text, _) = stage.run(&["help"]);
-    assert_eq!((code, &text), (0, &stage.run(&["--help"]).1));
+    let env = CliEnv::new();
+    assert_eq!(env.run(&["help", "check"]), env.run(&["check", "--help"]));
+    let (code, text, _) = env.run(&["help"]);
+    assert_eq!((code, &text), (0, &env.run(&["--help"]).1));
     let order =
         [" LOOK", "  top ", "  audit ", " ACT", "  recover ", " SET UP", "  init ", "  completions ", "Options:"];
-    let places = order.map(|begin| text.find(&format!("\n{begin}")));
-    assert!(places[0].is_some() && places.is_sorted(), "{text}");
+    let positions = order.map(|begin| text.find(&format!("\n{begin}")));
+    assert!(positions[0].is_some() && positions.is_sorted(), "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
 
@@ -34,13 +34,13 @@ fn help_is_a_command_and_lists_every_command_in_a_group() {
 fn bash_completes_the_stories() {
     let script = "source <(\"$0\" completions bash); COMP_WORDS=(defib rehearse inc); COMP_CWORD=2; \
         _defib defib inc rehearse; echo \"${COMPREPLY[@]}\"";
-    let (_, offered, complained) = said(Command::new("bash").args(["-c", script, DEFIB]).output().unwrap());
-    assert_eq!(offered, "incident-a incident-b\n", "{complained}");
+    let (_, offered, stderr) = decode_output(Command::new("bash").args(["-c", script, DEFIB_BIN]).output().unwrap());
+    assert_eq!(offered, "incident-a incident-b\n", "{stderr}");
 }
 
 #[test]
 fn colour_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
-    let stage = Stage::in_an_outage();
+    let env = CliEnv::with_outage();
     for (flag, no_color, force, coloured) in [
         ("auto", "", "", false),
         ("auto", "", "0", false),
@@ -49,19 +49,20 @@ fn colour_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
         ("always", "1", "", true),
         ("never", "", "1", false),
     ] {
-        let mut command = stage.command(&["check", "--color", flag]);
-        let (_, text, _) = said(command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]).output().unwrap());
+        let mut command = env.command(&["check", "--color", flag]);
+        let (_, text, _) =
+            decode_output(command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]).output().unwrap());
         assert_eq!(text.contains("\x1b[1;31m✗"), coloured, "{flag} {no_color:?} {force:?}: {text}");
     }
-    assert!(!stage.run(&["check", "--color", "always", "--output", "json"]).1.contains('\x1b'));
+    assert!(!env.run(&["check", "--color", "always", "--output", "json"]).1.contains('\x1b'));
 }
 
 #[test]
 fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfig() {
-    let stage = Stage::new();
+    let env = CliEnv::new();
     let write = |file: &str, text: String| {
-        std::fs::create_dir_all(stage.path(file).parent().unwrap()).unwrap();
-        std::fs::write(stage.path(file), text).unwrap();
+        std::fs::create_dir_all(env.path(file).parent().unwrap()).unwrap();
+        std::fs::write(env.path(file), text).unwrap();
     };
     let talos =
         |name: &str| format!("context: {name}\ncontexts: {{ {name}: {{ endpoints: [127.0.1.1, 127.0.1.2] }} }}\n");
@@ -72,15 +73,15 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
         )
     };
     let init = |variables: &[(&str, &str)]| {
-        let mut command = stage.command(&["init", "--offline", "--output", "-"]);
-        said(command.envs(variables.iter().map(|(name, file)| (name, stage.path(file)))).output().unwrap())
+        let mut command = env.command(&["init", "--offline", "--output", "-"]);
+        decode_output(command.envs(variables.iter().map(|(name, file)| (name, env.path(file)))).output().unwrap())
     };
-    let (code, _, complained) = init(&[]);
-    assert!(code == 2 && complained.contains("TALOSCONFIG") && complained.contains("--talosconfig"), "{complained}");
+    let (code, _, stderr) = init(&[]);
+    assert!(code == 2 && stderr.contains("TALOSCONFIG") && stderr.contains("--talosconfig"), "{stderr}");
     write(".talos/config", talos("lab"));
     write(".kube/config", kube("lab", "127.0.1.100"));
-    let (code, text, complained) = init(&[]);
-    assert!(code == 0 && complained.contains(".talos/config"), "{complained}");
+    let (code, text, stderr) = init(&[]);
+    assert!(code == 0 && stderr.contains(".talos/config"), "{stderr}");
     assert!(text.contains("\n    vip: \"127.0.1.100:6443\"") && !text.contains(".kube/config"), "{text}");
 
     write("other", talos("prod"));
@@ -91,78 +92,78 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
         let text = init(&[("TALOSCONFIG", "other"), ("KUBECONFIG", "kube")]).1;
         assert_eq!(text.contains(&format!("\n    vip: \"{host}:6443\"")), is_vip, "{text}");
     }
-    let (code, _, complained) = init(&[("TALOSCONFIG", "missing")]);
-    assert!(code == 2 && complained.contains("missing"), "{complained}");
+    let (code, _, stderr) = init(&[("TALOSCONFIG", "missing")]);
+    assert!(code == 2 && stderr.contains("missing"), "{stderr}");
 }
 
 #[test]
-fn init_writes_once_what_check_can_read() {
-    let stage = Stage::new();
-    let talosconfig = stage.path("talosconfig");
+fn init_writes_a_config_and_overwrites_only_with_force() {
+    let env = CliEnv::new();
+    let talosconfig = env.path("talosconfig");
     let text = "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1, 192.0.2.2]\n    ca: \"\"\n    crt: \"\"\n    key: \"\"\n";
     std::fs::write(&talosconfig, text).unwrap();
-    let output = stage.path("new.yaml");
-    let init = |more: &[&str]| {
-        let mut command = stage.command(&["init", "--offline"]);
+    let output = env.path("new.yaml");
+    let init = |extra_args: &[&str]| {
+        let mut command = env.command(&["init", "--offline"]);
         command.arg("--talosconfig").arg(&talosconfig).arg("--output").arg(&output);
-        command.args(more);
-        said(command.output().unwrap())
+        command.args(extra_args);
+        decode_output(command.output().unwrap())
     };
-    let (code, told, complained) = init(&[]);
-    assert_eq!(code, 0, "{complained}");
-    assert!(told.contains("defib check"), "{told}");
-    assert!(read(&output).contains("192.0.2.2") && read(&output).contains("name: lab"));
+    let (code, stdout, stderr) = init(&[]);
+    assert_eq!(code, 0, "{stderr}");
+    assert!(stdout.contains("defib check"), "{stdout}");
+    assert!(read_file(&output).contains("192.0.2.2") && read_file(&output).contains("name: lab"));
     // An editor finds the schema beside it, without a network.
-    let named =
-        read(&output).lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=").unwrap().to_owned();
-    assert_eq!(read(&stage.path(&named)), stage.run(&["config", "schema"]).1);
+    let schema_path =
+        read_file(&output).lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=").unwrap().to_owned();
+    assert_eq!(read_file(&env.path(&schema_path)), env.run(&["config", "schema"]).1);
     std::fs::write(&output, "mine").unwrap();
-    let (code, _, complained) = init(&[]);
-    assert!(code == 2 && complained.contains("--force"), "{complained}");
-    assert_eq!(read(&output), "mine");
+    let (code, _, stderr) = init(&[]);
+    assert!(code == 2 && stderr.contains("--force"), "{stderr}");
+    assert_eq!(read_file(&output), "mine");
     assert_eq!(init(&["--force"]).0, 0);
     std::fs::write(&talosconfig, "context: lab\ncontexts: {}\n").unwrap();
-    let (code, _, complained) = init(&["--force"]);
-    assert!(code == 2 && complained.contains("talosconfig:"), "{complained}");
+    let (code, _, stderr) = init(&["--force"]);
+    assert!(code == 2 && stderr.contains("talosconfig:"), "{stderr}");
 }
 
-/// The VIP that `init` writes for the cluster `prod`, and its stderr. `named`: with `--kubeconfig`.
-fn vip_of_init(kubeconfig: &str, named: bool) -> (Option<String>, String) {
-    let stage = Stage::new();
+/// Returns the VIP that `init` writes for the cluster `prod`, and its stderr. `explicit` passes `--kubeconfig`.
+fn init_vip(kubeconfig: &str, explicit: bool) -> (Option<String>, String) {
+    let env = CliEnv::new();
     let talosconfig = "context: prod\ncontexts: { prod: { endpoints: [192.0.2.1, 192.0.2.2] } }\n";
-    std::fs::write(stage.path("talosconfig"), talosconfig).unwrap();
-    std::fs::write(stage.path("kubeconfig"), kubeconfig).unwrap();
-    let mut command = stage.command(&["init", "--offline", "--output", "-"]);
-    command.env("TALOSCONFIG", stage.path("talosconfig")).env("KUBECONFIG", stage.path("kubeconfig"));
-    if named {
-        command.arg("--kubeconfig").arg(stage.path("kubeconfig"));
+    std::fs::write(env.path("talosconfig"), talosconfig).unwrap();
+    std::fs::write(env.path("kubeconfig"), kubeconfig).unwrap();
+    let mut command = env.command(&["init", "--offline", "--output", "-"]);
+    command.env("TALOSCONFIG", env.path("talosconfig")).env("KUBECONFIG", env.path("kubeconfig"));
+    if explicit {
+        command.arg("--kubeconfig").arg(env.path("kubeconfig"));
     }
-    let (code, text, stderr) = said(command.output().unwrap());
+    let (code, text, stderr) = decode_output(command.output().unwrap());
     assert_eq!(code, 0, "{stderr}");
     (text.lines().find_map(|line| Some(line.strip_prefix("    vip: \"")?.split('"').next()?.to_owned())), stderr)
 }
 
 #[test]
 fn init_takes_no_proxy_and_no_tunnel_for_the_vip() {
-    let init = |server: &str, keys: &str, named: bool| {
+    let init = |server: &str, keys: &str, explicit: bool| {
         let kubeconfig = format!(
             "current-context: prod\ncontexts: [{{ name: prod, context: {{ cluster: c, user: u }} }}]\n\
              clusters: [{{ name: c, cluster: {{ server: \"https://{server}\", {keys} }} }}]\n\
              users: [{{ name: u, user: {{ token: x }} }}]\n"
         );
-        vip_of_init(&kubeconfig, named)
+        init_vip(&kubeconfig, explicit)
     };
     let ca = "certificate-authority: ca.crt";
-    for named in [false, true] {
-        assert_eq!(init("192.0.2.100:6443/", ca, named).0.as_deref(), Some("192.0.2.100:6443"));
-        assert_eq!(init("127.0.0.1:16443", ca, named).0, None);
+    for explicit in [false, true] {
+        assert_eq!(init("192.0.2.100:6443/", ca, explicit).0.as_deref(), Some("192.0.2.100:6443"));
+        assert_eq!(init("127.0.0.1:16443", ca, explicit).0, None);
         for (server, keys, cause) in [
             ("192.0.2.100/k8s/clusters/c-m-1", ca, "its server has a path"),
             ("192.0.2.100", &format!("{ca}, tls-server-name: prod.example"), "it has tls-server-name"),
             ("192.0.2.100", &format!("{ca}, proxy-url: \"socks5://192.0.2.9\""), "it has proxy-url"),
             ("192.0.2.100", "", "it has neither the cluster's CA"),
         ] {
-            let (vip, stderr) = init(server, keys, named);
+            let (vip, stderr) = init(server, keys, explicit);
             assert!(vip.is_none() && stderr.contains(&format!("is not the VIP: {cause}")), "{vip:?} {stderr}");
         }
     }
@@ -181,12 +182,12 @@ clusters:
   - { name: rancher, cluster: { server: "https://198.51.100.2/k8s/clusters/c-m-1" } }
   - { name: direct, cluster: { server: "https://192.0.2.100:6443" } }
 "#;
-    assert_eq!(vip_of_init(kubeconfig, false).0.as_deref(), Some("192.0.2.100:6443"));
-    let (vip, stderr) = vip_of_init(kubeconfig, true);
+    assert_eq!(init_vip(kubeconfig, false).0.as_deref(), Some("192.0.2.100:6443"));
+    let (vip, stderr) = init_vip(kubeconfig, true);
     assert_eq!(vip.as_deref(), Some("192.0.2.100:6443"));
     assert!(stderr.contains("admin@prod"), "the credential is sought in the same context: {stderr}");
     let unrelated = kubeconfig.replace("prod", "lab");
-    assert_eq!(vip_of_init(&unrelated, false).0, None);
-    let (vip, stderr) = vip_of_init(&unrelated, true);
+    assert_eq!(init_vip(&unrelated, false).0, None);
+    let (vip, stderr) = init_vip(&unrelated, true);
     assert!(vip.is_some() && stderr.contains("the current context default is taken"), "{stderr}");
 }

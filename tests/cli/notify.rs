@@ -1,5 +1,4 @@
-//! People are told: by a real daemon, through every kill, in spite of receivers that hang, and through a real
-//! Alertmanager.
+//! Tests notifications with a real daemon: across kills, despite hanging receivers, and through a real Alertmanager.
 
 #[path = "notify/access.rs"]
 mod access;
@@ -31,11 +30,11 @@ use defib_engine::time::UnixMs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::{Daemon, Stage, await_that, reserve_port};
+use super::{ChildGuard, CliEnv, reserve_port, wait_until};
 
-/// What somebody was sent.
+/// An HTTP request received by the mock receiver.
 #[derive(Clone, Debug)]
-struct Sent {
+struct ReceivedRequest {
     /// Unix milliseconds.
     at_ms: i64,
     path: String,
@@ -47,8 +46,8 @@ fn now() -> UnixMs {
     defib::clock::Clock::start().now().wall
 }
 
-/// Reads a request. One that a kill cut off was not sent.
-fn request(reader: &mut BufReader<impl Read>) -> std::io::Result<Option<Sent>> {
+/// Reads a request. One that was cut off by a kill does not count as sent.
+fn read_request(reader: &mut BufReader<impl Read>) -> std::io::Result<Option<ReceivedRequest>> {
     let mut lines = Vec::new();
     loop {
         let mut line = String::new();
@@ -66,207 +65,213 @@ fn request(reader: &mut BufReader<impl Read>) -> std::io::Result<Option<Sent>> {
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
     let path = lines.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default().to_owned();
-    Ok(Some(Sent { at_ms: now().0, path, headers, body: String::from_utf8(body).unwrap() }))
+    Ok(Some(ReceivedRequest { at_ms: now().0, path, headers, body: String::from_utf8(body).unwrap() }))
 }
 
-/// Who is sent something here gets no answer.
-const HANGS: &str = "/hangs";
+/// Requests to this path get no response.
+const HANGING_PATH: &str = "/hangs";
 
-/// A server that keeps what it is sent, and answers with a status that can be changed.
+/// A mock receiver that records its requests and responds with a configurable status.
 #[derive(Clone)]
-struct Inbox {
+struct MockReceiver {
     port: u16,
     status: Arc<AtomicU16>,
-    /// What it answers instead of what a real receiver answers.
-    says: Arc<Mutex<Option<&'static str>>>,
-    sent: Arc<Mutex<Vec<Sent>>>,
+    /// Overrides the response body of a real receiver.
+    body_override: Arc<Mutex<Option<&'static str>>>,
+    requests: Arc<Mutex<Vec<ReceivedRequest>>>,
 }
 
-impl Inbox {
-    fn new(status: u16) -> Inbox {
+impl MockReceiver {
+    fn new(status: u16) -> MockReceiver {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let inbox =
-            Inbox { port, status: Arc::new(AtomicU16::new(status)), says: Arc::default(), sent: Arc::default() };
-        let own = inbox.clone();
-        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(own.take(stream))));
+        let inbox = MockReceiver {
+            port,
+            status: Arc::new(AtomicU16::new(status)),
+            body_override: Arc::default(),
+            requests: Arc::default(),
+        };
+        let server = inbox.clone();
+        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(server.handle(stream))));
         inbox
     }
 
-    /// One request a connection.
-    fn take(&self, stream: TcpStream) -> std::io::Result<()> {
+    /// Handles one request per connection.
+    fn handle(&self, stream: TcpStream) -> std::io::Result<()> {
         let mut reader = BufReader::new(stream);
-        let Some(sent) = request(&mut reader)? else { return Ok(()) };
-        let path = &sent.path;
-        let hangs = path.starts_with(HANGS);
-        let real = if path == "/topic" { "{\"id\":\"hwQ2YpKdmg\",\"event\":\"message\"}" } else { "" };
-        let says = self.says.lock().unwrap().unwrap_or(real);
-        self.sent.lock().unwrap().push(sent);
+        let Some(received) = read_request(&mut reader)? else { return Ok(()) };
+        let path = &received.path;
+        let hangs = path.starts_with(HANGING_PATH);
+        let default_body = if path == "/topic" { "{\"id\":\"hwQ2YpKdmg\",\"event\":\"message\"}" } else { "" };
+        let body = self.body_override.lock().unwrap().unwrap_or(default_body);
+        self.requests.lock().unwrap().push(received);
         if hangs {
             // Open until the test ends.
             std::mem::forget(reader);
             return Ok(());
         }
         let status = self.status.load(Ordering::Relaxed);
-        let head = format!("HTTP/1.1 {status} x\r\ncontent-length: {}\r\nconnection: close", says.len());
-        reader.into_inner().write_all(format!("{head}\r\n\r\n{says}").as_bytes())
+        let head = format!("HTTP/1.1 {status} x\r\ncontent-length: {}\r\nconnection: close", body.len());
+        reader.into_inner().write_all(format!("{head}\r\n\r\n{body}").as_bytes())
     }
 
-    fn sent(&self) -> Vec<Sent> {
-        self.sent.lock().unwrap().clone()
+    fn requests(&self) -> Vec<ReceivedRequest> {
+        self.requests.lock().unwrap().clone()
     }
 
-    fn of(&self, path: &str) -> Vec<Sent> {
-        self.sent().into_iter().filter(|one| one.path == path).collect()
+    fn requests_to(&self, path: &str) -> Vec<ReceivedRequest> {
+        self.requests().into_iter().filter(|request| request.path == path).collect()
     }
 }
 
-/// A cluster whose only API server has a closed port, and these receivers, each with what follows the inbox's address.
-fn stage(inbox: &Inbox, receivers: &[(&str, &str)]) -> Stage {
-    let stage = Stage::in_an_outage();
+/// Creates a cluster whose only API server has a closed port, with these receivers, each given as kind and path on the
+/// mock.
+fn env_with_receivers(inbox: &MockReceiver, receivers: &[(&str, &str)]) -> CliEnv {
+    let env = CliEnv::with_outage();
     let mut text = "notify:\n".to_owned();
     for (kind, path) in receivers {
-        std::fs::write(stage.path(kind), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
+        std::fs::write(env.path(kind), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
         text.push_str(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
     }
-    stage.configure(&text);
-    stage
+    env.append_config(&text);
+    env
 }
 
 #[test]
-fn an_outage_is_told_in_the_words_of_status_and_a_test_says_what_each_answered() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("webhook", "/hook"), ("ntfy", "/topic"), ("heartbeat", "/uuid")]);
-    let daemon = stage.daemon();
-    await_that("both are told", || !inbox.of("/hook").is_empty() && !inbox.of("/topic").is_empty());
-    let (hook, phone) = (&inbox.of("/hook")[0], &inbox.of("/topic")[0]);
+fn outage_notice_matches_status_and_notify_test_reports_each_response() {
+    let inbox = MockReceiver::new(200);
+    let env = env_with_receivers(&inbox, &[("webhook", "/hook"), ("ntfy", "/topic"), ("heartbeat", "/uuid")]);
+    let daemon = env.start_daemon();
+    wait_until("both are told", || !inbox.requests_to("/hook").is_empty() && !inbox.requests_to("/topic").is_empty());
+    let (hook, phone) = (&inbox.requests_to("/hook")[0], &inbox.requests_to("/topic")[0]);
     let notice: Value = serde_json::from_str(&hook.body).unwrap();
     assert_eq!((&notice["event"], &notice["state"]), (&"outage".into(), &"outage".into()), "{notice:#}");
     assert_eq!((phone.headers["title"].as_str(), phone.headers["priority"].as_str()), ("prod: Outage", "5"));
     assert_eq!(phone.body, notice["text"]);
-    let (_, status) = stage.json(&["status", "--output", "json"]);
+    let (_, status) = env.run_json(&["status", "--output", "json"]);
     let status = &status["clusters"][0];
-    for said in [&status["sentence"], &status["next"][0]] {
-        assert!(phone.body.contains(said.as_str().unwrap()), "{said}: {}", phone.body);
+    for expected in [&status["sentence"], &status["next"][0]] {
+        assert!(phone.body.contains(expected.as_str().unwrap()), "{expected}: {}", phone.body);
     }
-    let start = &inbox.of("/uuid/start")[0];
+    let start = &inbox.requests_to("/uuid/start")[0];
     assert!(start.body.starts_with("prod: "), "{start:?}");
-    assert!(stage.run(&["history"]).1.contains("notice    prod: Outage"));
+    assert!(env.run(&["history"]).1.contains("notice    prod: Outage"));
 
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    assert_eq!((code, said.matches(" took it").count()), (0, 3), "{said}");
-    assert_eq!(inbox.of("/uuid/log").len(), 1);
+    let (code, stdout, _) = env.run(&["notify", "test"]);
+    assert_eq!((code, stdout.matches(" took it").count()), (0, 3), "{stdout}");
+    assert_eq!(inbox.requests_to("/uuid/log").len(), 1);
     inbox.status.store(403, Ordering::Relaxed);
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    assert_eq!((code, said.matches("did not take it: it answers with status 403").count()), (4, 3), "{said}");
-    assert_eq!(daemon.end().1, 0);
+    let (code, stdout, _) = env.run(&["notify", "test"]);
+    assert_eq!((code, stdout.matches("did not take it: it answers with status 403").count()), (4, 3), "{stdout}");
+    assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
-fn a_receiver_has_taken_a_message_only_if_its_answer_says_so() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/api/v2/alerts/"), ("heartbeat", "/uuid")]);
-    assert_eq!(stage.run(&["notify", "test"]).0, 0);
-    assert_eq!(inbox.of("/api/v2/alerts").len(), 1, "the path is not added again: {:#?}", inbox.sent());
-    for says in ["<html>Sign in</html>", "{\"error\":\"forbidden\"}", "OK (not found)"] {
-        *inbox.says.lock().unwrap() = Some(says);
-        let (code, said, _) = stage.run(&["notify", "test"]);
-        assert_eq!((code, said.matches("did not take it").count()), (4, 3), "{said}");
+fn delivery_counts_only_if_the_response_body_confirms_it() {
+    let inbox = MockReceiver::new(200);
+    let env =
+        env_with_receivers(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/api/v2/alerts/"), ("heartbeat", "/uuid")]);
+    assert_eq!(env.run(&["notify", "test"]).0, 0);
+    assert_eq!(inbox.requests_to("/api/v2/alerts").len(), 1, "the path is not added again: {:#?}", inbox.requests());
+    for body in ["<html>Sign in</html>", "{\"error\":\"forbidden\"}", "OK (not found)"] {
+        *inbox.body_override.lock().unwrap() = Some(body);
+        let (code, stdout, _) = env.run(&["notify", "test"]);
+        assert_eq!((code, stdout.matches("did not take it").count()), (4, 3), "{stdout}");
     }
 }
 
 #[test]
-fn a_rehearsed_outage_is_told_to_its_end_and_says_what_it_is() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("ntfy", "/topic")]);
-    // It needs no cluster for that.
-    std::fs::write(stage.path("defib.yaml"), "notify: [{ name: ntfy, to: ntfy, url-file: ntfy }]\n").unwrap();
-    let rehearse = || stage.run(&["rehearse", "vip-lost", "--notify"]);
-    let (code, said, complained) = rehearse();
-    assert_eq!(code, 0, "{said}{complained}");
-    let told = inbox.of("/topic");
-    assert!(told.len() > 1 && told.iter().all(|one| one.headers["title"].starts_with("REHEARSAL ")), "{told:#?}");
-    let last = told.last().unwrap();
+fn rehearsal_is_notified_to_its_end_and_labelled() {
+    let inbox = MockReceiver::new(200);
+    let env = env_with_receivers(&inbox, &[("ntfy", "/topic")]);
+    // A rehearsal needs no cluster.
+    std::fs::write(env.path("defib.yaml"), "notify: [{ name: ntfy, to: ntfy, url-file: ntfy }]\n").unwrap();
+    let rehearse = || env.run(&["rehearse", "vip-lost", "--notify"]);
+    let (code, stdout, stderr) = rehearse();
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    let requests = inbox.requests_to("/topic");
+    assert!(
+        requests.len() > 1 && requests.iter().all(|request| request.headers["title"].starts_with("REHEARSAL ")),
+        "{requests:#?}"
+    );
+    let last = requests.last().unwrap();
     assert!(format!("{} {}", last.headers["title"], last.body).contains("recovered after"), "{last:#?}");
 
-    std::fs::remove_file(stage.path("ntfy")).unwrap();
-    let (code, said, complained) = rehearse();
-    assert!(
-        code == 2 && said.is_empty() && complained.contains("notify ntfy: the file cannot be used"),
-        "{complained}"
-    );
+    std::fs::remove_file(env.path("ntfy")).unwrap();
+    let (code, stdout, stderr) = rehearse();
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("notify ntfy: the file cannot be used"), "{stderr}");
 }
 
 #[test]
-fn clusters_that_fail_together_are_one_message_but_for_alertmanager() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/team")]);
-    let file = stage.path("defib.yaml");
+fn simultaneous_outages_are_one_message_except_for_alertmanager() {
+    let inbox = MockReceiver::new(200);
+    let env = env_with_receivers(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/team")]);
+    let file = env.path("defib.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     let (clusters, receivers) = text.split_once("notify:").unwrap();
     let edge = clusters.split_once("- name: prod").unwrap().1.replace("127.0.0.1", "127.0.0.2");
     std::fs::write(file, format!("{clusters}  - name: edge{edge}notify:{receivers}")).unwrap();
-    let _daemon = stage.daemon();
-    await_that("people are told", || !inbox.of("/topic").is_empty());
-    let phone = &inbox.of("/topic")[0];
+    let _daemon = env.start_daemon();
+    wait_until("people are told", || !inbox.requests_to("/topic").is_empty());
+    let phone = &inbox.requests_to("/topic")[0];
     // In the order in which they failed.
     assert!(["prod, edge: Outage", "edge, prod: Outage"].contains(&phone.headers["title"].as_str()), "{phone:?}");
-    let alerts = || inbox.of("/team/api/v2/alerts").into_iter().map(|sent| sent.body).collect::<String>();
-    await_that("there is an alert for each", || {
+    let alerts = || inbox.requests_to("/team/api/v2/alerts").into_iter().map(|sent| sent.body).collect::<String>();
+    wait_until("there is an alert for each", || {
         ["prod", "edge"].iter().all(|name| alerts().contains(&format!("\"summary\":\"{name}: Outage\"")))
     });
-    assert_eq!(inbox.of("/topic").len(), 1);
+    assert_eq!(inbox.requests_to("/topic").len(), 1);
 }
 
 #[test]
 fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("webhook", HANGS), ("ntfy", "/topic")]);
-    let mut daemon = stage.daemon();
-    await_that("the phone rings", || !inbox.of("/topic").is_empty());
-    let written = JournalReader::open(&stage.journal()).unwrap().recent_records(1, None, &["notice"]).unwrap();
-    let took = inbox.of("/topic")[0].at_ms - written.rows[0].at_ms;
+    let inbox = MockReceiver::new(200);
+    let env = env_with_receivers(&inbox, &[("webhook", HANGING_PATH), ("ntfy", "/topic")]);
+    let mut daemon = env.start_daemon();
+    wait_until("the phone rings", || !inbox.requests_to("/topic").is_empty());
+    let written = JournalReader::open(&env.journal_dir()).unwrap().recent_records(1, None, &["notice"]).unwrap();
+    let took = inbox.requests_to("/topic")[0].at_ms - written.rows[0].at_ms;
     assert!((0..=1_000).contains(&took), "{took} ms from the journal's row to the phone");
-    await_that("who hangs is asked again", || inbox.of(HANGS).len() > 1);
-    let (_, status) = stage.json(&["status", "--output", "json"]);
+    wait_until("who hangs is asked again", || inbox.requests_to(HANGING_PATH).len() > 1);
+    let (_, status) = env.run_json(&["status", "--output", "json"]);
     assert!(status["clusters"][0]["age_ms"].as_u64().unwrap() < 5_000, "the loop goes round: {status:#}");
     daemon.signal(Signal::SIGTERM);
-    let log = daemon.complained();
-    assert!(log.contains("a message was not taken") && !log.contains(HANGS) && !log.contains("/topic"), "{log}");
+    let log = daemon.read_stderr();
+    assert!(log.contains("a message was not taken") && !log.contains(HANGING_PATH) && !log.contains("/topic"), "{log}");
 }
 
 #[test]
 fn an_address_can_be_a_credential_that_systemd_hands_over() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("ntfy", "/topic")]);
-    let file = stage.path("defib.yaml");
+    let inbox = MockReceiver::new(200);
+    let env = env_with_receivers(&inbox, &[("ntfy", "/topic")]);
+    let file = env.path("defib.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace("url-file: ntfy", "url-file: $CREDENTIALS_DIRECTORY/ntfy")).unwrap();
-    let mut test = stage.command(&["notify", "test"]);
-    assert!(test.env("CREDENTIALS_DIRECTORY", stage.folder.path()).output().unwrap().status.success());
-    assert_eq!(inbox.of("/topic").len(), 1);
-    let said = String::from_utf8(test.env_remove("CREDENTIALS_DIRECTORY").output().unwrap().stdout).unwrap();
-    assert!(said.contains("systemd hands it to the service alone"), "{said}");
+    let mut test = env.command(&["notify", "test"]);
+    assert!(test.env("CREDENTIALS_DIRECTORY", env.dir.path()).output().unwrap().status.success());
+    assert_eq!(inbox.requests_to("/topic").len(), 1);
+    let stdout = String::from_utf8(test.env_remove("CREDENTIALS_DIRECTORY").output().unwrap().stdout).unwrap();
+    assert!(stdout.contains("systemd hands it to the service alone"), "{stdout}");
 }
 
-/// In each test run; `make kills` for more.
-const KILLS: u64 = 8;
+/// The number of kills in a normal test run. `make kills` uses more.
+const DEFAULT_KILLS: u64 = 8;
 
-fn kills() -> u64 {
-    std::env::var("KILLS").map_or(KILLS, |text| text.parse().unwrap())
+fn kill_count() -> u64 {
+    std::env::var("KILLS").map_or(DEFAULT_KILLS, |text| text.parse().unwrap())
 }
 
-/// A daemon that is about to be killed.
-fn victim(stage: &Stage) -> Daemon {
-    Daemon(stage.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+/// Starts a daemon without waiting for it, to be killed.
+fn spawn_daemon(env: &CliEnv) -> ChildGuard {
+    ChildGuard(env.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
 }
 
-/// An earlier process has left many messages behind. They arrive while one process after the other is killed.
+/// An earlier process left many messages undelivered. They must arrive while one process after another is killed.
 #[test]
 fn every_message_arrives_through_every_kill_in_order() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("webhook", "/hook")]);
-    let (kills, began) = (kills(), now());
+    let inbox = MockReceiver::new(200);
+    let env = env_with_receivers(&inbox, &[("webhook", "/hook")]);
+    let (kills, began) = (kill_count(), now());
     let key = |number: i64| format!("left/{number}");
     let count = i64::try_from(kills * 10).unwrap().min(1_000);
     let notice = |number: i64| {
@@ -274,35 +279,37 @@ fn every_message_arrives_through_every_kill_in_order() {
         let notice = NoticeBody { key: key(number), cluster: cluster.clone(), at_ms, ..NoticeBody::default() };
         NewRecord { at_ms, cluster, body: RecordBody::Notice(notice) }
     };
-    let known = RecordBody::Delivered(DeliveredBody { receiver: "webhook".to_owned(), key: String::new() });
-    let known = NewRecord { at_ms: began.0 - count, cluster: String::new(), body: known };
-    let records = [known].into_iter().chain((0..count).map(notice)).collect();
-    let journal = Journal::open(&stage.journal(), began).unwrap().journal;
-    let (answer, answered) = channel();
-    journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| answer.send(result).unwrap());
-    answered.recv().unwrap().unwrap();
+    let delivered = RecordBody::Delivered(DeliveredBody { receiver: "webhook".to_owned(), key: String::new() });
+    let delivered = NewRecord { at_ms: began.0 - count, cluster: String::new(), body: delivered };
+    let records = [delivered].into_iter().chain((0..count).map(notice)).collect();
+    let journal = Journal::open(&env.journal_dir(), began).unwrap().journal;
+    let (sender, receiver) = channel();
+    journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| sender.send(result).unwrap());
+    receiver.recv().unwrap().unwrap();
     drop(journal);
 
-    let sent = || inbox.sent().into_iter().filter(|one| one.headers["idempotency-key"].starts_with("left/"));
-    let all = || sent().any(|one| one.headers["idempotency-key"] == key(count - 1));
+    let sent =
+        || inbox.requests().into_iter().filter(|request| request.headers["idempotency-key"].starts_with("left/"));
+    let all_arrived = || sent().any(|request| request.headers["idempotency-key"] == key(count - 1));
     for number in 0..kills {
-        let (before, daemon) = (sent().count(), victim(&stage));
-        // Every other one is killed while it sends, the others at any moment of their start.
+        let (before, daemon) = (sent().count(), spawn_daemon(&env));
+        // Even-numbered daemons are killed while sending, the others at any point of their startup.
         let life_us = if number % 2 == 0 { 20_000 } else { 300_000 };
         let began = Instant::now();
-        while number % 2 == 0 && sent().count() == before && !all() && began.elapsed() < Duration::from_secs(30) {
+        while number % 2 == 0 && sent().count() == before && !all_arrived() && began.elapsed() < Duration::from_secs(30)
+        {
             std::thread::sleep(Duration::from_millis(1));
         }
         std::thread::sleep(Duration::from_micros(number * 7_919 % life_us));
         daemon.signal(Signal::SIGKILL);
     }
-    let _daemon = victim(&stage);
-    await_that("the last one arrives", all);
+    let _daemon = spawn_daemon(&env);
+    wait_until("the last one arrives", all_arrived);
     let mut arrived: Vec<(String, String)> = Vec::new();
-    for Sent { headers, body, .. } in sent() {
-        let one = (headers["idempotency-key"].clone(), body);
-        if !arrived.contains(&one) {
-            arrived.push(one);
+    for ReceivedRequest { headers, body, .. } in sent() {
+        let message = (headers["idempotency-key"].clone(), body);
+        if !arrived.contains(&message) {
+            arrived.push(message);
         }
     }
     let keys: Vec<&str> = arrived.iter().map(|(key, _)| key.as_str()).collect();
@@ -312,74 +319,75 @@ fn every_message_arrives_through_every_kill_in_order() {
 
 #[test]
 fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
-    let inbox = Inbox::new(503);
-    let stage = stage(&inbox, &[("webhook", "/hook")]);
-    let kills = kills();
+    let inbox = MockReceiver::new(503);
+    let env = env_with_receivers(&inbox, &[("webhook", "/hook")]);
+    let kills = kill_count();
     for number in 0..kills {
-        // The last ones are killed while they write down that it was taken.
+        // The later daemons are killed while they record the delivery.
         if number == kills / 2 {
             inbox.status.store(200, Ordering::Relaxed);
         }
-        let before = inbox.sent().len();
-        let daemon = victim(&stage);
+        let before = inbox.requests().len();
+        let daemon = spawn_daemon(&env);
         if number == 0 {
-            // Written down, and perhaps not sent yet.
-            let written = || JournalReader::open(&stage.journal())?.recent_records(1, None, &["notice"]);
+            // Wait until the notice is recorded, though perhaps not sent yet.
+            let written = || JournalReader::open(&env.journal_dir())?.recent_records(1, None, &["notice"]);
             let began = Instant::now();
             while !written().is_ok_and(|page| !page.rows.is_empty()) {
                 assert!(began.elapsed() < Duration::from_secs(60), "no outage is told");
                 std::thread::sleep(Duration::from_millis(1));
             }
         } else if number <= kills / 2 {
-            await_that("it is sent", || inbox.sent().len() > before);
+            wait_until("it is sent", || inbox.requests().len() > before);
         } else {
-            await_that("it runs", || stage.run(&["status"]).1.contains("defib runs"));
+            wait_until("it runs", || env.run(&["status"]).1.contains("defib runs"));
         }
         std::thread::sleep(Duration::from_micros(number * 7_919 % 20_000));
         daemon.signal(Signal::SIGKILL);
     }
-    let sent = inbox.sent();
-    let distinct: BTreeSet<_> = sent.iter().map(|one| (&one.headers["idempotency-key"], &one.body)).collect();
+    let sent = inbox.requests();
+    let distinct: BTreeSet<_> =
+        sent.iter().map(|request| (&request.headers["idempotency-key"], &request.body)).collect();
     assert_eq!(distinct.len(), 1, "{distinct:#?}");
     assert!(sent.len() as u64 >= kills / 2, "{sent:#?}");
 }
 
 #[test]
-fn systemd_hears_that_the_loop_lives_and_how_the_clusters_are() {
-    let stage = Stage::in_an_outage();
-    let place = stage.path("notify.sock");
-    let socket = UnixDatagram::bind(&place).unwrap();
+fn systemd_gets_watchdog_and_status_notifications() {
+    let env = CliEnv::with_outage();
+    let socket_path = env.path("notify.sock");
+    let socket = UnixDatagram::bind(&socket_path).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let hear = || {
+    let receive = || {
         let mut bytes = [0; 4_096];
         let length = socket.recv(&mut bytes).unwrap();
         String::from_utf8(bytes[..length].to_vec()).unwrap()
     };
-    let mut command = stage.command(&["run"]);
-    command.env("NOTIFY_SOCKET", &place).stdout(Stdio::null()).stderr(Stdio::null());
-    let daemon = Daemon(command.spawn().unwrap());
-    let first = std::iter::repeat_with(hear).find(|said| said.starts_with("READY=1")).unwrap();
+    let mut command = env.command(&["run"]);
+    command.env("NOTIFY_SOCKET", &socket_path).stdout(Stdio::null()).stderr(Stdio::null());
+    let daemon = ChildGuard(command.spawn().unwrap());
+    let first = std::iter::repeat_with(receive).find(|message| message.starts_with("READY=1")).unwrap();
     assert!(first.starts_with("READY=1\nWATCHDOG=1\nSTATUS=prod: ") && !first.contains("Unknown"), "{first}");
-    assert!(hear().starts_with("WATCHDOG=1\nSTATUS=prod: "));
+    assert!(receive().starts_with("WATCHDOG=1\nSTATUS=prod: "));
     daemon.signal(Signal::SIGTERM);
-    while hear() != "STOPPING=1" {}
+    while receive() != "STOPPING=1" {}
 }
 
-/// A real one, on a port of the loopback; it tells the inbox.
-fn alertmanager(folder: &Path, inbox: &Inbox) -> (Daemon, u16) {
+/// Starts a real Alertmanager on a loopback port that forwards to the mock receiver.
+fn start_alertmanager(dir: &Path, inbox: &MockReceiver) -> (ChildGuard, u16) {
     let port = reserve_port();
     let config = format!(
         "route: {{ receiver: inbox, group_by: [cluster], group_wait: 0s, group_interval: 1s }}\n\
          receivers: [{{ name: inbox, webhook_configs: [{{ url: 'http://127.0.0.1:{}/told' }}] }}]\n",
         inbox.port
     );
-    std::fs::write(folder.join("alertmanager.yml"), config).unwrap();
+    std::fs::write(dir.join("alertmanager.yml"), config).unwrap();
     let mut command = Command::new("prometheus-alertmanager");
-    command.arg(format!("--config.file={}", folder.join("alertmanager.yml").display()));
-    command.arg(format!("--storage.path={}", folder.display())).arg("--cluster.listen-address=");
+    command.arg(format!("--config.file={}", dir.join("alertmanager.yml").display()));
+    command.arg(format!("--storage.path={}", dir.display())).arg("--cluster.listen-address=");
     command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stdout(Stdio::null()).stderr(Stdio::null());
-    let daemon = Daemon(command.spawn().unwrap());
-    await_that("Alertmanager listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
+    let daemon = ChildGuard(command.spawn().unwrap());
+    wait_until("Alertmanager listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
     (daemon, port)
 }
 
@@ -388,15 +396,15 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     if !defib_harness::has_program("prometheus-alertmanager") {
         return;
     }
-    let (folder, inbox) = (tempfile::tempdir().unwrap(), Inbox::new(200));
-    let (_alertmanager, port) = alertmanager(folder.path(), &inbox);
-    let url = folder.path().join("url");
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), MockReceiver::new(200));
+    let (_alertmanager, port) = start_alertmanager(dir.path(), &inbox);
+    let url = dir.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{port}/")).unwrap();
     let kind = ReceiverKind::Alertmanager;
     let to = ReceiverConfig { name: "team".to_owned(), kind, url_file: Some(url), ..ReceiverConfig::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let began = now();
-    let tell = |event: NoticeEvent, state: &str| {
+    let deliver = |event: NoticeEvent, state: &str| {
         let notice = NoticeBody {
             event,
             cluster: "prod".to_owned(),
@@ -409,42 +417,50 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
         };
         runtime.block_on(defib::notify::send_notification(&to, &notice, now())).unwrap();
     };
-    // What it tells others: each severity with whether it is firing.
-    let told = |wanted: &str| {
-        let alerts = |sent: Sent| {
+    // Whether Alertmanager has forwarded an alert with this severity and status.
+    let has_alert = |wanted: &str| {
+        let alerts = |sent: ReceivedRequest| {
             let message: Value = serde_json::from_str(&sent.body).unwrap();
             let alerts = message["alerts"].as_array().cloned().unwrap_or_default();
-            let word = |alert: &Value| format!("{} {}", alert["labels"]["severity"], alert["status"]).replace('"', "");
-            alerts.iter().map(word).collect::<Vec<_>>()
+            let describe =
+                |alert: &Value| format!("{} {}", alert["labels"]["severity"], alert["status"]).replace('"', "");
+            alerts.iter().map(describe).collect::<Vec<_>>()
         };
-        inbox.of("/told").into_iter().flat_map(alerts).any(|alert| alert == wanted)
+        inbox.requests_to("/told").into_iter().flat_map(alerts).any(|alert| alert == wanted)
     };
-    tell(NoticeEvent::Degraded, "degraded");
-    await_that("the warning fires", || told("warning firing"));
-    assert!(!told("critical firing"));
-    tell(NoticeEvent::Outage, "outage");
-    await_that("it is more severe", || told("warning resolved") && told("critical firing"));
-    tell(NoticeEvent::Recovered, "well");
-    let over = |sent: &Sent| serde_json::from_str::<Value>(&sent.body).unwrap()["status"] == "resolved";
-    await_that("it is over", || inbox.of("/told").last().is_some_and(over));
+    deliver(NoticeEvent::Degraded, "degraded");
+    wait_until("the warning fires", || has_alert("warning firing"));
+    assert!(!has_alert("critical firing"));
+    deliver(NoticeEvent::Outage, "outage");
+    wait_until("it is more severe", || has_alert("warning resolved") && has_alert("critical firing"));
+    deliver(NoticeEvent::Recovered, "well");
+    let is_resolved =
+        |sent: &ReceivedRequest| serde_json::from_str::<Value>(&sent.body).unwrap()["status"] == "resolved";
+    wait_until("it is over", || inbox.requests_to("/told").last().is_some_and(is_resolved));
 }
 
 #[test]
 fn a_reload_restarts_only_the_receivers_that_it_changes() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("webhook", HANGS), ("heartbeat", "/uuid"), ("ntfy", "/hangs/topic")]);
-    let _daemon = stage.daemon();
-    await_that("both messages are under way", || inbox.of(HANGS).len() == 1 && inbox.of("/hangs/topic").len() == 1);
+    let inbox = MockReceiver::new(200);
+    let env =
+        env_with_receivers(&inbox, &[("webhook", HANGING_PATH), ("heartbeat", "/uuid"), ("ntfy", "/hangs/topic")]);
+    let _daemon = env.start_daemon();
+    wait_until("both messages are under way", || {
+        inbox.requests_to(HANGING_PATH).len() == 1 && inbox.requests_to("/hangs/topic").len() == 1
+    });
     let began = std::time::Instant::now();
     for (file, path) in [("moved", "/topic"), ("second", "/second")] {
-        std::fs::write(stage.path(file), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
+        std::fs::write(env.path(file), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
     }
-    let text = super::read(&stage.path("defib.yaml")).replace("url-file: ntfy", "url-file: moved");
-    std::fs::write(stage.path("defib.yaml"), text + "  - { name: second, to: heartbeat, url-file: second }\n").unwrap();
-    assert_eq!(stage.run(&["reload"]).0, 0);
-    await_that("the changed receiver gets what it lacks", || inbox.of("/topic").len() == 1);
-    await_that("the new heartbeat begins", || inbox.of("/second/start").len() == 1);
-    assert_eq!(inbox.of("/uuid/start").len(), 1, "the old heartbeat goes on");
+    let text = super::read_file(&env.path("defib.yaml")).replace("url-file: ntfy", "url-file: moved");
+    std::fs::write(env.path("defib.yaml"), text + "  - { name: second, to: heartbeat, url-file: second }\n").unwrap();
+    assert_eq!(env.run(&["reload"]).0, 0);
+    wait_until("the changed receiver gets what it lacks", || inbox.requests_to("/topic").len() == 1);
+    wait_until("the new heartbeat begins", || inbox.requests_to("/second/start").len() == 1);
+    assert_eq!(inbox.requests_to("/uuid/start").len(), 1, "the old heartbeat goes on");
     // The timeout of 10 s would send it again, too.
-    assert!(inbox.of(HANGS).len() == 1 || began.elapsed().as_secs() >= 9, "the webhook still waits for its answer");
+    assert!(
+        inbox.requests_to(HANGING_PATH).len() == 1 || began.elapsed().as_secs() >= 9,
+        "the webhook still waits for its answer"
+    );
 }

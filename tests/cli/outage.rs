@@ -5,18 +5,18 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::{DEFIB, said};
+use super::{DEFIB_BIN, decode_output};
 
 fn rehearse(journal: &Path, arguments: &[&str]) {
-    let mut command = Command::new(DEFIB);
+    let mut command = Command::new(DEFIB_BIN);
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(journal);
-    let (_, output, errors) = said(command.stdin(Stdio::null()).output().unwrap());
+    let (_, output, errors) = decode_output(command.stdin(Stdio::null()).output().unwrap());
     assert!(output.contains(" report\n"), "{output}{errors}");
 }
 
-fn json(journal: &Path, arguments: &[&str]) -> Value {
-    let output = Command::new(DEFIB).args(arguments).args(["-o", "json"]).current_dir(journal).output().unwrap();
-    let (code, output, errors) = said(output);
+fn run_json(journal: &Path, arguments: &[&str]) -> Value {
+    let output = Command::new(DEFIB_BIN).args(arguments).args(["-o", "json"]).current_dir(journal).output().unwrap();
+    let (code, output, errors) = decode_output(output);
     assert_eq!(code, 0, "{errors}");
     serde_json::from_str(&output).unwrap()
 }
@@ -27,10 +27,10 @@ fn texts(statements: &Value) -> Vec<&str> {
 
 #[test]
 fn the_report_separates_what_would_have_run_from_what_a_safety_check_blocked() {
-    let folder = tempfile::tempdir().unwrap();
-    let journal = folder.path().join("journal");
+    let dir = tempfile::tempdir().unwrap();
+    let journal = dir.path().join("journal");
     rehearse(&journal, &["incident-a", "--mode", "observe"]);
-    let report = json(&journal, &["report", "I-1"]);
+    let report = run_json(&journal, &["report", "I-1"]);
     let (would_have_run, blocked) = (texts(&report["would_have_run"]), texts(&report["not_done"]).join("\n"));
     assert!(would_have_run[0].starts_with("prioritise-control-plane on cp1, cp2, cp3 passed"), "{would_have_run:#?}");
     for playbook in ["reboot-hung-etcd", "move-leader"] {
@@ -42,10 +42,10 @@ fn the_report_separates_what_would_have_run_from_what_a_safety_check_blocked() {
 
 #[test]
 fn an_outage_has_the_same_start_and_end_in_status_and_in_the_report() {
-    let folder = tempfile::tempdir().unwrap();
-    let journal = folder.path().join("journal");
+    let dir = tempfile::tempdir().unwrap();
+    let journal = dir.path().join("journal");
     rehearse(&journal, &["incident-a"]);
-    let history = json(&journal, &["history", "--limit", "100000"]);
+    let history = run_json(&journal, &["history", "--limit", "100000"]);
     let states = history["records"].as_array().unwrap().iter().filter(|record| record["kind"] == "state");
     let mut states = states.skip_while(|record| record["body"]["state"] != "outage");
     let began_ms = states.next().unwrap()["body"]["since_ms"].clone();
@@ -55,5 +55,5 @@ fn an_outage_has_the_same_start_and_end_in_status_and_in_the_report() {
     };
     let after = states.find(is_over).unwrap();
     let lasted_ms = after["at_ms"].as_i64().unwrap() - began_ms.as_i64().unwrap();
-    assert_eq!(json(&journal, &["report", "I-1"])["outage_ms"], lasted_ms);
+    assert_eq!(run_json(&journal, &["report", "I-1"])["outage_ms"], lasted_ms);
 }

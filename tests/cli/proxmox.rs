@@ -1,8 +1,8 @@
-//! Proxmox in the configuration: what is wrong with its files, and the commands that make its tokens.
+//! Proxmox configuration: errors in its files, and the commands that create its tokens.
 
 use std::os::unix::fs::PermissionsExt;
 
-use super::{Stage, read};
+use super::{CliEnv, read_file};
 
 const HYPERVISORS: &str = "hypervisors:
   rack1:
@@ -15,9 +15,9 @@ const HYPERVISORS: &str = "hypervisors:
 ";
 
 /// A cluster on a hypervisor, with a VM for its first node and none for its second.
-fn stage() -> Stage {
-    let stage = Stage::new();
-    let text = read(&stage.path("defib.yaml"));
+fn proxmox_fixture() -> CliEnv {
+    let stage = CliEnv::new();
+    let text = read_file(&stage.path("defib.yaml"));
     let nodes = "address: 127.0.0.1, vm: 101 }, { name: cp2, address: 127.0.0.2 }]\n    hypervisor: rack1";
     let text = text.replace("address: 127.0.0.1 }]", nodes) + HYPERVISORS;
     std::fs::write(stage.path("defib.yaml"), text).unwrap();
@@ -25,8 +25,8 @@ fn stage() -> Stage {
 }
 
 #[test]
-fn each_file_that_cannot_be_used_is_told_with_its_place() {
-    let stage = stage();
+fn each_unusable_file_is_reported_with_its_location() {
+    let stage = proxmox_fixture();
     let write = |name: &str, text: &str, mode: u32| {
         std::fs::write(stage.path(name), text).unwrap();
         std::fs::set_permissions(stage.path(name), std::fs::Permissions::from_mode(mode)).unwrap();
@@ -34,17 +34,17 @@ fn each_file_that_cannot_be_used_is_told_with_its_place() {
     write("ca.pem", "not PEM at all", 0o644);
     write("watch", "\n", 0o600);
     write("act", "11111111-2222-3333-4444-555555555555\n", 0o644);
-    let (code, told, complained) = stage.run(&["config", "check"]);
-    assert_eq!((code, told.as_str()), (2, ""), "{complained}");
+    let (code, stdout, stderr) = stage.run(&["config", "check"]);
+    assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
     for part in [
         "defib.yaml:16:16: hypervisor rack1: ",
         "ca.pem is not PEM",
         "defib.yaml:15:26: hypervisor rack1: the file that `token-secret-file` names cannot be read: its first line is empty",
         "hypervisor rack1: every user of this host can read the secret of defib@pve!act: run chmod 600 ",
     ] {
-        assert!(complained.contains(part), "{part}: {complained}");
+        assert!(stderr.contains(part), "{part}: {stderr}");
     }
-    assert!(!complained.contains("11111111"), "{complained}");
+    assert!(!stderr.contains("11111111"), "{stderr}");
     assert_eq!(stage.run(&["config", "check", "--without-credentials"]).0, 0);
 
     let key = rcgen::KeyPair::generate().unwrap();
@@ -52,17 +52,17 @@ fn each_file_that_cannot_be_used_is_told_with_its_place() {
     write("ca.pem", &ca.pem(), 0o644);
     write("watch", "11111111-2222-3333-4444-555555555555\n", 0o600);
     write("act", "11111111-2222-3333-4444-555555555555\n", 0o640);
-    let (code, _, complained) = stage.run(&["config", "check"]);
-    assert_eq!((code, complained.as_str()), (0, ""));
+    let (code, _, stderr) = stage.run(&["config", "check"]);
+    assert_eq!((code, stderr.as_str()), (0, ""));
 }
 
 #[test]
-fn the_commands_for_the_tokens_allow_what_is_needed_and_no_more() {
-    let stage = stage();
+fn token_commands_grant_only_the_required_privileges() {
+    let stage = proxmox_fixture();
     // The secrets come from these commands, so they need none.
-    let (code, told, complained) = stage.run(&["credentials", "proxmox"]);
-    assert_eq!((code, complained.as_str()), (0, ""));
-    let commands: Vec<&str> = told.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    let (code, stdout, stderr) = stage.run(&["credentials", "proxmox"]);
+    assert_eq!((code, stderr.as_str()), (0, ""));
+    let commands: Vec<&str> = stdout.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
     assert_eq!(
         commands,
         [
@@ -80,9 +80,9 @@ fn the_commands_for_the_tokens_allow_what_is_needed_and_no_more() {
         ]
     );
     for part in ["ID_OF_", "pve-root-ca.pem", "Write it into "] {
-        assert!(told.lines().any(|line| line.starts_with('#') && line.contains(part)), "{part}: {told}");
+        assert!(stdout.lines().any(|line| line.starts_with('#') && line.contains(part)), "{part}: {stdout}");
     }
 
-    let (code, told, complained) = Stage::new().run(&["credentials", "proxmox"]);
-    assert!(code == 2 && told.is_empty() && complained.contains("names no hypervisor"), "{complained}");
+    let (code, stdout, stderr) = CliEnv::new().run(&["credentials", "proxmox"]);
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("names no hypervisor"), "{stderr}");
 }

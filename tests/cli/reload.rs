@@ -1,4 +1,4 @@
-//! A changed configuration reaches a daemon that runs: taken whole, or refused whole.
+//! Reloading the configuration of a running daemon: applied or rejected as a whole.
 
 use std::process::{Command, Stdio};
 
@@ -7,29 +7,29 @@ use defib_engine::time::UnixMs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::{DEFIB, Daemon, Stage, await_that, read};
+use crate::{ChildGuard, CliEnv, DEFIB_BIN, read_file, wait_until};
 
-/// The file with one piece replaced.
-fn edit(stage: &Stage, from: &str, to: &str) {
+/// Replaces the first occurrence of `from` in the configuration.
+fn edit_config(stage: &CliEnv, from: &str, to: &str) {
     let file = stage.path("defib.yaml");
-    let text = read(&file);
+    let text = read_file(&file);
     assert!(text.contains(from), "{from}: {text}");
     std::fs::write(file, text.replacen(from, to, 1)).unwrap();
 }
 
 /// A cluster whose only API server has a closed port, where a kubelet was restarted a moment ago.
-fn stage() -> Stage {
-    let stage = Stage::new();
+fn outage_after_restart() -> CliEnv {
+    let stage = CliEnv::new();
     let closed = crate::reserve_port();
-    let text = read(&stage.path("defib.yaml"));
+    let text = read_file(&stage.path("defib.yaml"));
     let port = text.split_once("apiserver: ").unwrap().1.split_once(',').unwrap().0;
-    edit(&stage, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
+    edit_config(&stage, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
     let now = defib::clock::Clock::start().now().wall;
-    let words = ["prod/R-1/2", "R-1", "prod", "restart-kubelet", "restart-service kubelet", "cp1", "service"];
-    let [step, run, cluster, playbook, action, node, class] = words.map(str::to_owned);
+    let fields = ["prod/R-1/2", "R-1", "prod", "restart-kubelet", "restart-service kubelet", "cp1", "service"];
+    let [step, run, cluster, playbook, action, node, class] = fields.map(str::to_owned);
     let outcome = Some(IntentOutcome::Done);
     let at = now.0 - 60_000;
-    let spent = IntentRow {
+    let intent = IntentRow {
         step,
         run,
         cluster,
@@ -41,96 +41,98 @@ fn stage() -> Stage {
         outcome,
         ..IntentRow::default()
     };
-    let journal = Journal::open(&stage.journal(), UnixMs(now.0)).unwrap().journal;
-    let (told, written) = std::sync::mpsc::channel();
-    let batch = WriteBatch { intents: vec![spent], ..WriteBatch::default() };
-    journal.append(batch, move |result| told.send(result).unwrap());
-    written.recv().unwrap().unwrap();
+    let journal = Journal::open(&stage.journal_dir(), UnixMs(now.0)).unwrap().journal;
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let batch = WriteBatch { intents: vec![intent], ..WriteBatch::default() };
+    journal.append(batch, move |result| sender.send(result).unwrap());
+    receiver.recv().unwrap().unwrap();
     stage
 }
 
-/// What must not change with the configuration: since when findings are open, what is left of the limits, the pauses.
-fn kept(stage: &Stage) -> (Vec<Value>, Value, Value) {
-    let (_, status) = stage.json(&["status", "--output", "json"]);
-    let prod = status["clusters"].as_array().unwrap().iter().find(|one| one["cluster"] == "prod").unwrap().clone();
-    let ages = prod["findings"].as_array().unwrap().iter().map(|one| one["since_ms"].clone()).collect();
+/// Returns what a reload must preserve: the findings' start times, the limit usage, and the pauses.
+fn preserved_state(stage: &CliEnv) -> (Vec<Value>, Value, Value) {
+    let (_, status) = stage.run_json(&["status", "--output", "json"]);
+    let prod = status["clusters"].as_array().unwrap().iter().find(|entry| entry["cluster"] == "prod").unwrap().clone();
+    let ages = prod["findings"].as_array().unwrap().iter().map(|entry| entry["since_ms"].clone()).collect();
     let used = prod["limits"]
         .as_array()
         .unwrap()
         .iter()
-        .find(|one| one["scope"] == "cp1" && one["playbook"] == "restart-kubelet");
-    (ages, used.map_or(Value::Null, |one| one["used"].clone()), prod["pauses"].clone())
+        .find(|entry| entry["scope"] == "cp1" && entry["playbook"] == "restart-kubelet");
+    (ages, used.map_or(Value::Null, |entry| entry["used"].clone()), prod["pauses"].clone())
 }
 
-fn history(stage: &Stage, what: &str) -> usize {
-    stage.run(&["history", "--limit", "1000"]).1.matches(what).count()
+fn count_in_history(stage: &CliEnv, text: &str) -> usize {
+    stage.run(&["history", "--limit", "1000"]).1.matches(text).count()
 }
 
 #[test]
-fn a_changed_file_is_taken_whole_and_ages_limits_and_pauses_stay() {
-    let stage = stage();
-    let daemon = stage.daemon();
-    await_that("the outage is known", || !kept(&stage).0.is_empty());
+fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
+    let stage = outage_after_restart();
+    let daemon = stage.start_daemon();
+    wait_until("the outage is known", || !preserved_state(&stage).0.is_empty());
     assert_eq!(stage.run(&["pause", "--reason", "moving racks", "--for", "1h"]).0, 0);
-    let before = kept(&stage);
+    let before = preserved_state(&stage);
     assert_eq!(before.1, 1, "{before:?}");
 
-    edit(&stage, "mode: act", "mode: observe\ncanaries: [\"127.0.0.9:9\"]");
-    let more = "  - name: staging\n    nodes: [{ name: st1, address: 127.0.0.2 }]\n";
-    std::fs::write(stage.path("defib.yaml"), read(&stage.path("defib.yaml")) + more).unwrap();
-    let (code, said, complained) = stage.run(&["reload"]);
-    assert_eq!(code, 0, "{said}{complained}");
+    edit_config(&stage, "mode: act", "mode: observe\ncanaries: [\"127.0.0.9:9\"]");
+    let staging = "  - name: staging\n    nodes: [{ name: st1, address: 127.0.0.2 }]\n";
+    std::fs::write(stage.path("defib.yaml"), read_file(&stage.path("defib.yaml")) + staging).unwrap();
+    let (code, stdout, stderr) = stage.run(&["reload"]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
     for change in ["mode: act → observe", "canaries: not set → [127.0.0.9:9]", "clusters.staging: not set → "] {
-        assert!(said.contains(change), "{change}: {said}");
+        assert!(stdout.contains(change), "{change}: {stdout}");
     }
-    let (_, status) = stage.json(&["status", "--output", "json"]);
+    let (_, status) = stage.run_json(&["status", "--output", "json"]);
     assert_eq!((status["clusters"].as_array().unwrap().len(), &status["clusters"][0]["mode"]), (2, &"observe".into()));
-    assert_eq!(kept(&stage), before);
-    assert_eq!(history(&stage, "reload    "), 1);
+    assert_eq!(preserved_state(&stage), before);
+    assert_eq!(count_in_history(&stage, "reload    "), 1);
     assert!(stage.run(&["reload"]).1.contains("nothing has changed"));
 
-    // The cluster goes and comes back, by the signal.
-    let whole = read(&stage.path("defib.yaml"));
-    let (head, _) = whole.split_once("  - name: prod").unwrap();
-    std::fs::write(stage.path("defib.yaml"), format!("{head}{more}")).unwrap();
+    // Removes the cluster with SIGHUP, then adds it again.
+    let original = read_file(&stage.path("defib.yaml"));
+    let (head, _) = original.split_once("  - name: prod").unwrap();
+    std::fs::write(stage.path("defib.yaml"), format!("{head}{staging}")).unwrap();
     daemon.signal(Signal::SIGHUP);
-    await_that("only staging is watched", || {
-        stage.json(&["status", "--output", "json"]).1["clusters"].as_array().is_some_and(|all| all.len() == 1)
+    wait_until("only staging is watched", || {
+        stage.run_json(&["status", "--output", "json"]).1["clusters"]
+            .as_array()
+            .is_some_and(|clusters| clusters.len() == 1)
     });
-    std::fs::write(stage.path("defib.yaml"), whole).unwrap();
+    std::fs::write(stage.path("defib.yaml"), original).unwrap();
     assert_eq!(stage.run(&["reload"]).0, 0);
-    await_that("the outage is known again", || !kept(&stage).0.is_empty());
-    let after = kept(&stage);
+    wait_until("the outage is known again", || !preserved_state(&stage).0.is_empty());
+    let after = preserved_state(&stage);
     assert_eq!((after.1, after.2), (before.1, before.2));
-    assert_eq!(daemon.end().1, 0);
+    assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
-fn a_wrong_file_changes_nothing_and_every_mistake_has_its_line() {
-    let stage = Stage::new();
-    let daemon = stage.daemon();
-    let is_as_it_was = || stage.json(&["status", "--output", "json"]).1["clusters"][0]["mode"] == "act";
-    let right = read(&stage.path("defib.yaml"));
-    edit(&stage, "mode: act", "mode: observ\ncanaries: [nonsense]");
-    let (code, said, complained) = stage.run(&["reload"]);
-    assert_eq!((code, said.as_str()), (2, ""), "{complained}");
+fn invalid_file_changes_nothing_and_every_error_has_its_line() {
+    let stage = CliEnv::new();
+    let daemon = stage.start_daemon();
+    let is_unchanged = || stage.run_json(&["status", "--output", "json"]).1["clusters"][0]["mode"] == "act";
+    let valid = read_file(&stage.path("defib.yaml"));
+    edit_config(&stage, "mode: act", "mode: observ\ncanaries: [nonsense]");
+    let (code, stdout, stderr) = stage.run(&["reload"]);
+    assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
     for part in ["defib.yaml:1:7: mode \"observ\"", "defib.yaml:2:12: canary \"nonsense\"", "goes on as it was"] {
-        assert!(complained.contains(part), "{part}: {complained}");
+        assert!(stderr.contains(part), "{part}: {stderr}");
     }
     daemon.signal(Signal::SIGHUP);
-    await_that("the signal is answered in the story", || history(&stage, "SIGHUP could not load") == 1);
-    assert_eq!(history(&stage, "defib.yaml:2:12: canary"), 1);
-    // Whoever edits the file can pause the daemon all the same, even where it is no YAML any more.
-    for broken in [read(&stage.path("defib.yaml")), right.replace("nodes:", "nodes: [")] {
+    wait_until("the signal is answered in the story", || count_in_history(&stage, "SIGHUP could not load") == 1);
+    assert_eq!(count_in_history(&stage, "defib.yaml:2:12: canary"), 1);
+    // The daemon can still be paused while the file is being edited, even if it is not valid YAML.
+    for broken in [read_file(&stage.path("defib.yaml")), valid.replace("nodes:", "nodes: [")] {
         std::fs::write(stage.path("defib.yaml"), broken).unwrap();
-        let (code, said, complained) = stage.run(&["pause", "--reason", "editing", "--for", "1m"]);
-        assert!(code == 0 && complained.contains("defib.yaml has mistakes. A daemon"), "{said}{complained}");
+        let (code, stdout, stderr) = stage.run(&["pause", "--reason", "editing", "--for", "1m"]);
+        assert!(code == 0 && stderr.contains("defib.yaml has mistakes. A daemon"), "{stdout}{stderr}");
         assert!(stage.run(&["status"]).1.contains("PAUSED") && stage.run(&["resume"]).0 == 0);
     }
-    std::fs::write(stage.path("defib.yaml"), &right).unwrap();
-    assert!(is_as_it_was());
+    std::fs::write(stage.path("defib.yaml"), &valid).unwrap();
+    assert!(is_unchanged());
 
-    // What only a start can change, and a credential that the daemon cannot read.
+    // A setting that requires a restart, and a credential that the daemon cannot read.
     for (from, to, part) in [
         (
             "journal: journal\n",
@@ -139,38 +141,38 @@ fn a_wrong_file_changes_nothing_and_every_mistake_has_its_line() {
         ),
         ("    arm:", "    talos: { talosconfig: gone }\n    arm:", "defib.yaml:6:27: talos of prod: cannot read"),
     ] {
-        std::fs::write(stage.path("defib.yaml"), &right).unwrap();
-        edit(&stage, from, to);
-        let (code, _, complained) = stage.run(&["reload"]);
-        assert!(code == 3 && complained.contains(part), "{code}: {complained}");
-        assert!(complained.contains("nothing has changed") && is_as_it_was(), "{complained}");
+        std::fs::write(stage.path("defib.yaml"), &valid).unwrap();
+        edit_config(&stage, from, to);
+        let (code, _, stderr) = stage.run(&["reload"]);
+        assert!(code == 3 && stderr.contains(part), "{code}: {stderr}");
+        assert!(stderr.contains("nothing has changed") && is_unchanged(), "{stderr}");
     }
-    assert_eq!(daemon.end().1, 0);
+    assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
 fn without_a_daemon_nothing_is_reloaded() {
-    let stage = Stage::new();
-    let (code, _, complained) = stage.run(&["reload"]);
-    assert!(code == 4 && complained.contains("defib run"), "{code}: {complained}");
+    let stage = CliEnv::new();
+    let (code, _, stderr) = stage.run(&["reload"]);
+    assert!(code == 4 && stderr.contains("defib run"), "{code}: {stderr}");
 }
 
 #[test]
-fn a_daemon_ends_with_its_terminal() {
+fn daemon_exits_with_its_terminal() {
     if !defib_harness::has_program("script") {
         return;
     }
-    let stage = Stage::new();
-    let run = format!("exec {DEFIB} --config {} run", stage.path("defib.yaml").display());
-    // Whoever runs the tests may have left that signal out.
+    let stage = CliEnv::new();
+    let run = format!("exec {DEFIB_BIN} --config {} run", stage.path("defib.yaml").display());
+    // The test runner may ignore SIGHUP.
     let mut terminal = Command::new("env");
     terminal
         .args(["--default-signal=HUP", "script", "--quiet", "--command", &run, "/dev/null"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
-    let terminal = Daemon(terminal.spawn().unwrap());
-    await_that("it runs", || stage.run(&["status"]).1.contains("defib runs"));
+    let terminal = ChildGuard(terminal.spawn().unwrap());
+    wait_until("it runs", || stage.run(&["status"]).1.contains("defib runs"));
     terminal.signal(Signal::SIGKILL);
-    await_that("it has ended", || defib::journal::writer_pid(&stage.journal()).is_none());
-    assert_eq!(history(&stage, "ended by SIGHUP"), 1);
+    wait_until("it has ended", || defib::journal::writer_pid(&stage.journal_dir()).is_none());
+    assert_eq!(count_in_history(&stage, "ended by SIGHUP"), 1);
 }

@@ -1,5 +1,5 @@
-//! The report of an incident, from the journals of whole outages: what a stranger reads first, that every sentence
-//! rests on rows that are there, and what is said of a journal that has no such incident.
+//! Incident reports from the journals of whole outages: the summary, that every statement cites existing rows, and the
+//! errors for a journal without the incident.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -9,32 +9,32 @@ use defib::journal::{Journal, NewRecord, RecordBody, WriteBatch};
 use defib_engine::time::UnixMs;
 use serde_json::{Value, json};
 
-use super::{DEFIB, said};
+use super::{DEFIB_BIN, decode_output};
 
-/// The journal of a rehearsal in a new folder.
-fn rehearsed(folder: &Path, arguments: &[&str]) -> PathBuf {
-    let journal = folder.join(arguments.join(""));
-    let mut command = Command::new(DEFIB);
+/// Runs a rehearsal, and returns its journal in a new directory.
+fn rehearsal_journal(dir: &Path, arguments: &[&str]) -> PathBuf {
+    let journal = dir.join(arguments.join(""));
+    let mut command = Command::new(DEFIB_BIN);
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(&journal);
-    let (code, told, complained) = said(command.stdin(Stdio::null()).output().unwrap());
-    assert!(code == 0 && told.contains(" report\n"), "{code}: {told}{complained}");
+    let (code, stdout, stderr) = decode_output(command.stdin(Stdio::null()).output().unwrap());
+    assert!(code == 0 && stdout.contains(" report\n"), "{code}: {stdout}{stderr}");
     journal
 }
 
-/// Runs there, so that no command names a configuration.
+/// Runs defib in the journal directory, so that no command needs `--config`.
 fn defib(journal: &Path, arguments: &[&str]) -> (i32, String, String) {
-    said(Command::new(DEFIB).args(arguments).current_dir(journal).stdin(Stdio::null()).output().unwrap())
+    decode_output(Command::new(DEFIB_BIN).args(arguments).current_dir(journal).stdin(Stdio::null()).output().unwrap())
 }
 
-fn json(journal: &Path, arguments: &[&str]) -> Value {
-    let (code, told, complained) = defib(journal, &[arguments, &["--output", "json"]].concat());
-    assert_eq!(code, 0, "{complained}");
-    serde_json::from_str(&told).unwrap()
+fn run_json(journal: &Path, arguments: &[&str]) -> Value {
+    let (code, stdout, stderr) = defib(journal, &[arguments, &["--output", "json"]].concat());
+    assert_eq!(code, 0, "{stderr}");
+    serde_json::from_str(&stdout).unwrap()
 }
 
 #[test]
-fn an_outage_is_understood_by_who_was_not_there() {
-    let folder = tempfile::tempdir().unwrap();
+fn report_summarizes_the_outage() {
+    let dir = tempfile::tempdir().unwrap();
     let starved = [
         "# I-1 of model on 2026-02-17: outage",
         "- Outage of 11 seconds",
@@ -52,76 +52,80 @@ fn an_outage_is_understood_by_who_was_not_there() {
         "- Not well yet when the journal ends, at 00:17:15 UTC. People can use the cluster.",
     ];
     for (story, summary) in [("incident-a", starved), ("back-off", waiting)] {
-        let journal = rehearsed(folder.path(), &[story]);
-        let (code, told, complained) = defib(&journal, &["report", "I-1"]);
-        assert_eq!((code, complained.as_str()), (0, ""));
-        let first = told.split("\n## ").next().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
-        for words in summary {
-            assert!(first.contains(words), "{words}: {told}");
+        let journal = rehearsal_journal(dir.path(), &[story]);
+        let (code, stdout, stderr) = defib(&journal, &["report", "I-1"]);
+        assert_eq!((code, stderr.as_str()), (0, ""));
+        let first = stdout.split("\n## ").next().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        for expected in summary {
+            assert!(first.contains(expected), "{expected}: {stdout}");
         }
-        let (code, told, _) = defib(&journal, &["evidence", "I-1"]);
-        assert!(code == 0 && told.starts_with("MODEL: ") && told.contains("NEXT  defib replay "), "{told}");
+        let (code, stdout, _) = defib(&journal, &["evidence", "I-1"]);
+        assert!(code == 0 && stdout.starts_with("MODEL: ") && stdout.contains("NEXT  defib replay "), "{stdout}");
     }
 }
 
 #[test]
 fn a_slow_disk_is_the_cause_and_its_failed_requests_are_not_denied() {
-    let folder = tempfile::tempdir().unwrap();
-    let journal = rehearsed(folder.path(), &["slow-disk"]);
-    let told = defib(&journal, &["report"]).1.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(told.contains("- Cause: the disk of etcd on cp1 is slow."), "{told}");
-    assert!(told.contains("requests failed again and again") && !told.contains("all the time"), "{told}");
+    let dir = tempfile::tempdir().unwrap();
+    let journal = rehearsal_journal(dir.path(), &["slow-disk"]);
+    let stdout = defib(&journal, &["report"]).1.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(stdout.contains("- Cause: the disk of etcd on cp1 is slow."), "{stdout}");
+    assert!(stdout.contains("requests failed again and again") && !stdout.contains("all the time"), "{stdout}");
 }
 
 #[test]
-fn every_sentence_rests_on_rows_that_are_there() {
-    let folder = tempfile::tempdir().unwrap();
+fn every_statement_cites_existing_rows() {
+    let dir = tempfile::tempdir().unwrap();
     for story in [&["incident-a", "--mode", "observe"][..], &["vip-lost"], &["kill-kubelet"]] {
-        let journal = rehearsed(folder.path(), story);
-        let history = json(&journal, &["history", "--limit", "100000"]);
+        let journal = rehearsal_journal(dir.path(), story);
+        let history = run_json(&journal, &["history", "--limit", "100000"]);
         let rows: Vec<i64> =
             history["records"].as_array().unwrap().iter().map(|row| row["seq"].as_i64().unwrap()).collect();
-        let report = json(&journal, &["report"]);
+        let report = run_json(&journal, &["report"]);
         assert_eq!(report["model"], true);
         let lists = report.as_object().unwrap().values().filter_map(Value::as_array);
         let statements: Vec<&Value> = lists.flatten().collect();
         assert!(statements.len() > 10, "{story:?}: {report:#}");
-        for one in statements {
-            let cited: Vec<i64> = one["rows"].as_array().unwrap().iter().map(|row| row.as_i64().unwrap()).collect();
-            assert!(!cited.is_empty() && cited.iter().all(|row| rows.contains(row)), "{story:?}: {one}");
+        for statement in statements {
+            let cited: Vec<i64> =
+                statement["rows"].as_array().unwrap().iter().map(|row| row.as_i64().unwrap()).collect();
+            assert!(!cited.is_empty() && cited.iter().all(|row| rows.contains(row)), "{story:?}: {statement}");
         }
-        let (_, told, _) = defib(&journal, &["report"]);
-        assert!(told.lines().all(|line| line.chars().count() <= 80), "{told}");
-        let body = told.split("\n---\n").next().unwrap();
+        let (_, stdout, _) = defib(&journal, &["report"]);
+        assert!(stdout.lines().all(|line| line.chars().count() <= 80), "{stdout}");
+        let body = stdout.split("\n---\n").next().unwrap();
         let sentences = body.split("\n\n").filter(|part| part.starts_with("- ")).flat_map(|part| part.split("\n- "));
         for sentence in sentences {
             assert!(sentence.trim_end().ends_with(']') && sentence.contains("[#"), "{story:?}: {sentence}");
         }
     }
-    let journal = folder.path().join("vip-lost");
-    let history = json(&journal, &["history", "--limit", "100000"]);
+    let journal = dir.path().join("vip-lost");
+    let history = run_json(&journal, &["history", "--limit", "100000"]);
     let row =
         history["records"].as_array().unwrap().iter().find(|row| row["kind"] == "finding").unwrap()["seq"].to_string();
-    let (code, told, _) = defib(&journal, &["history", "--row", &row]);
-    assert!(code == 0 && told.contains(&format!("#{row}  2026-02-17T")) && told.contains("vip-lost raised"), "{told}");
-    let told = defib(&journal, &["history", "--limit", "5"]).1;
-    assert_eq!(
-        told.lines().filter(|line| line.starts_with("  ")).count(),
-        5,
-        "rows without a line do not count: {told}"
+    let (code, stdout, _) = defib(&journal, &["history", "--row", &row]);
+    assert!(
+        code == 0 && stdout.contains(&format!("#{row}  2026-02-17T")) && stdout.contains("vip-lost raised"),
+        "{stdout}"
     );
-    let (code, _, complained) = defib(&journal, &["history", "--row", "4000"]);
-    assert!(code == 2 && complained.contains("has no row 4000"), "{complained}");
+    let stdout = defib(&journal, &["history", "--limit", "5"]).1;
+    assert_eq!(
+        stdout.lines().filter(|line| line.starts_with("  ")).count(),
+        5,
+        "rows without a line do not count: {stdout}"
+    );
+    let (code, _, stderr) = defib(&journal, &["history", "--row", "4000"]);
+    assert!(code == 2 && stderr.contains("has no row 4000"), "{stderr}");
 }
 
-/// A journal with an incident `I-1` in each of these clusters.
-fn written(folder: &Path, clusters: &[&str]) {
+/// Writes a journal with an incident `I-1` in each of these clusters.
+fn write_journal(dir: &Path, clusters: &[&str]) {
     let node = |number: usize, name: &str| {
         format!("  - {{ name: {name}, nodes: [{{ name: {name}1, address: 192.0.2.{number} }}] }}\n")
     };
     let nodes: String = ["prod", "lab"].iter().enumerate().map(|(number, name)| node(number + 1, name)).collect();
-    std::fs::write(folder.join("defib.yaml"), format!("journal: journal\nclusters:\n{nodes}")).unwrap();
-    let journal = Journal::open(&folder.join("journal"), UnixMs(0)).unwrap().journal;
+    std::fs::write(dir.join("defib.yaml"), format!("journal: journal\nclusters:\n{nodes}")).unwrap();
+    let journal = Journal::open(&dir.join("journal"), UnixMs(0)).unwrap().journal;
     let body = json!({"incident": "I-1", "state": "open", "root": "vip-lost", "root_scope": "cluster", "text": "new"});
     let record = |(at, cluster): (usize, &&str)| NewRecord {
         at_ms: 1_000 * i64::try_from(at).unwrap(),
@@ -134,54 +138,45 @@ fn written(folder: &Path, clusters: &[&str]) {
         body: RecordBody::from_columns("start", &json!({"mode": "act"})),
     };
     let records = [start].into_iter().chain(clusters.iter().enumerate().map(record)).collect();
-    let (sender, answer) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| sender.send(result).unwrap());
-    answer.recv().unwrap().unwrap();
+    receiver.recv().unwrap().unwrap();
 }
 
 #[test]
-fn a_journal_without_such_an_incident_says_what_it_has() {
-    let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &[]);
+fn missing_incident_error_lists_the_available_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    write_journal(dir.path(), &[]);
     for command in ["report", "evidence"] {
-        let (code, told, complained) = defib(folder.path(), &[command]);
-        assert_eq!((code, told.as_str()), (4, ""), "{complained}");
-        assert!(complained.contains("has no incident; `defib history`"), "{complained}");
+        let (code, stdout, stderr) = defib(dir.path(), &[command]);
+        assert_eq!((code, stdout.as_str()), (4, ""), "{stderr}");
+        assert!(stderr.contains("has no incident; `defib history`"), "{stderr}");
     }
 
-    let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &["prod", "lab"]);
-    let (code, _, complained) = defib(folder.path(), &["report", "I-7"]);
-    assert!(code == 2 && complained.contains("has no incident I-7; the newest are I-1"), "{complained}");
-    let (code, _, complained) = defib(folder.path(), &["report", "I-1"]);
-    assert!(code == 2 && complained.contains("name one with --cluster: lab, prod"), "{complained}");
-    let (code, told, _) = defib(folder.path(), &["report", "i-1", "--cluster", "prod"]);
-    assert!(code == 0 && told.starts_with("# I-1 of prod on 1970-01-01"), "{told}");
-    let (code, told, complained) = defib(folder.path(), &["report"]);
-    assert!(
-        code == 0 && told.starts_with("# I-1 of lab") && complained.contains("I-1 of lab is the newest"),
-        "{complained}"
-    );
+    let dir = tempfile::tempdir().unwrap();
+    write_journal(dir.path(), &["prod", "lab"]);
+    let (code, _, stderr) = defib(dir.path(), &["report", "I-7"]);
+    assert!(code == 2 && stderr.contains("has no incident I-7; the newest are I-1"), "{stderr}");
+    let (code, _, stderr) = defib(dir.path(), &["report", "I-1"]);
+    assert!(code == 2 && stderr.contains("name one with --cluster: lab, prod"), "{stderr}");
+    let (code, stdout, _) = defib(dir.path(), &["report", "i-1", "--cluster", "prod"]);
+    assert!(code == 0 && stdout.starts_with("# I-1 of prod on 1970-01-01"), "{stdout}");
+    let (code, stdout, stderr) = defib(dir.path(), &["report"]);
+    assert!(code == 0 && stdout.starts_with("# I-1 of lab") && stderr.contains("I-1 of lab is the newest"), "{stderr}");
 
-    let journal = rusqlite::Connection::open(folder.path().join("journal/journal.sqlite")).unwrap();
+    let journal = rusqlite::Connection::open(dir.path().join("journal/journal.sqlite")).unwrap();
     journal.execute("UPDATE record SET body = '{' WHERE cluster = 'lab'", []).unwrap();
     drop(journal);
-    let (code, _, complained) = defib(folder.path(), &["report", "--cluster", "lab"]);
-    assert!(
-        code == 4 && complained.contains("damaged rows may have told of one: 1 of `record` (seq 3)"),
-        "{complained}"
-    );
-    let (code, _, complained) = defib(folder.path(), &["history", "--row", "3"]);
-    assert!(
-        code == 2 && complained.contains("row 3 of the journal") && complained.contains("is damaged"),
-        "{complained}"
-    );
+    let (code, _, stderr) = defib(dir.path(), &["report", "--cluster", "lab"]);
+    assert!(code == 4 && stderr.contains("damaged rows may have told of one: 1 of `record` (seq 3)"), "{stderr}");
+    let (code, _, stderr) = defib(dir.path(), &["history", "--row", "3"]);
+    assert!(code == 2 && stderr.contains("row 3 of the journal") && stderr.contains("is damaged"), "{stderr}");
 }
 
 #[test]
-fn history_shows_the_undo_commands_hides_blocks_and_says_when_it_cuts() {
-    let folder = tempfile::tempdir().unwrap();
-    let journal = rehearsed(folder.path(), &["incident-a"]);
+fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = rehearsal_journal(dir.path(), &["incident-a"]);
     let history = |flags: &[&str]| {
         let (code, text, notes) = defib(&journal, &[&["history"], flags].concat());
         assert_eq!(code, 0, "{notes}");
@@ -191,16 +186,16 @@ fn history_shows_the_undo_commands_hides_blocks_and_says_when_it_cuts() {
     let (labels, undo, notes) = history(&[]);
     assert!(undo == 3 && !labels.contains(&"hold".to_owned()) && notes.contains("`--blocks`"), "{labels:?} {notes}");
 
-    let (all, _, notes) = history(&["--blocks", "--limit", "1000"]);
-    assert!(all.contains(&"hold".to_owned()) && notes.is_empty(), "{all:?} {notes}");
+    let (all_labels, _, notes) = history(&["--blocks", "--limit", "1000"]);
+    assert!(all_labels.contains(&"hold".to_owned()) && notes.is_empty(), "{all_labels:?} {notes}");
     let (labels, _, notes) = history(&["--blocks", "--limit", "5"]);
-    assert!(labels.len() == 5 && notes.contains(&format!("the newest 5 of {} lines", all.len())), "{notes}");
-    assert_eq!(history(&["--blocks", "--limit", &all.len().to_string()]).2, "");
+    assert!(labels.len() == 5 && notes.contains(&format!("the newest 5 of {} lines", all_labels.len())), "{notes}");
+    assert_eq!(history(&["--blocks", "--limit", &all_labels.len().to_string()]).2, "");
 
     let (labels, undo, _) = history(&["--actions"]);
     assert!(undo == 3 && labels.iter().all(|label| ["decision", "acted", "run"].contains(&&**label)), "{labels:?}");
     let has_blocks = |flags: &[&str]| {
-        let history = json(&journal, &[&["history"], flags].concat());
+        let history = run_json(&journal, &[&["history"], flags].concat());
         history["records"].as_array().unwrap().iter().any(|row| row["kind"] == "hold")
     };
     assert!(has_blocks(&[]) && !has_blocks(&["--actions"]));

@@ -1,4 +1,4 @@
-//! The commands of programs that need a host of Proxmox VE or an account at Omni: a list of what they take.
+//! Synopses of the commands whose binaries need a Proxmox VE host or an Omni account.
 //!
 //! Sources: `generated/*.1-synopsis.adoc` in proxmox/pve-docs 9.1.3, `zpool-scrub.8` in openzfs/zfs, and
 //! `talosconfig.go` of omnictl in siderolabs/omni. Only the flags that defib names are listed. Look a new one up there
@@ -44,24 +44,24 @@ const SYNOPSES: [(&str, &[&str]); 24] = [
     ("pveum acl modify TEXT --roles TEXT", &["--users TEXT", "--tokens TEXT"]),
 ];
 
-pub(crate) fn judge(words: &[String]) -> Result<(), String> {
-    let found = SYNOPSES.iter().find_map(|(command, flags)| Some((after(command, words)?, flags)));
+pub(crate) fn validate(args: &[String]) -> Result<(), String> {
+    let found = SYNOPSES.iter().find_map(|(command, flags)| Some((strip_form(command, args)?, flags)));
     let (mut rest, flags) = found.ok_or("no such command")?;
     while !rest.is_empty() {
-        rest = flags.iter().find_map(|flag| after(flag, rest)).ok_or(format!("it does not take {rest:?}"))?;
+        rest = flags.iter().find_map(|flag| strip_form(flag, rest)).ok_or(format!("it does not take {rest:?}"))?;
     }
     Ok(())
 }
 
-/// The words that follow, if they begin with this form.
-fn after<'a>(form: &str, words: &'a [String]) -> Option<&'a [String]> {
-    let (own, rest) = words.split_at_checked(form.split(' ').count())?;
-    let fits = |(form, word): (&str, &String)| match form.split_once("..") {
-        Some((least, most)) => {
-            word.parse::<u64>().is_ok_and(|it| (least.parse().unwrap()..=most.parse().unwrap()).contains(&it))
+/// If the arguments begin with `form`, returns the rest.
+fn strip_form<'a>(form: &str, args: &'a [String]) -> Option<&'a [String]> {
+    let (head, rest) = args.split_at_checked(form.split(' ').count())?;
+    let matches = |(form, arg): (&str, &String)| match form.split_once("..") {
+        Some((min, max)) => {
+            arg.parse::<u64>().is_ok_and(|number| (min.parse().unwrap()..=max.parse().unwrap()).contains(&number))
         }
-        None if form == "TEXT" => !word.starts_with('-'),
-        None => form.split('|').any(|choice| choice == word),
+        None if form == "TEXT" => !arg.starts_with('-'),
+        None => form.split('|').any(|choice| choice == arg),
     };
-    form.split(' ').zip(own).all(fits).then_some(rest)
+    form.split(' ').zip(head).all(matches).then_some(rest)
 }

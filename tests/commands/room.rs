@@ -1,5 +1,5 @@
-//! Where a command runs: in namespaces and a root folder of its own, with nothing but the loopback. Of this machine it
-//! sees only programs, and can change none. Its `/etc` has only what `furnish.sh` makes.
+//! The sandbox in which a command runs: its own namespaces and root directory, with only the loopback interface. It
+//! sees only this machine's binaries, read-only. Its `/etc` has only what `furnish.sh` creates.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::symlink;
@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-/// Programs that go on until somebody ends them, and what they say once they have accepted their arguments.
-const GO_ON: [(&str, &str); 5] = [
+/// Binaries that run until they are killed, and what they print once they have accepted their arguments.
+const LONG_RUNNING: [(&str, &str); 5] = [
     ("ping", "bytes from"),
     ("iostat", "avg-cpu"),
     ("tcpdump", "listening on"),
@@ -17,47 +17,48 @@ const GO_ON: [(&str, &str); 5] = [
     ("kubeadm", "connection refused"),
 ];
 
-pub(crate) struct Room(TempDir);
+pub(crate) struct CommandSandbox(TempDir);
 
-impl Room {
-    pub(crate) fn new() -> Room {
-        let room = Room(tempfile::tempdir().unwrap());
-        for folder in ["programs", "files", "root"] {
-            std::fs::create_dir(room.0.path().join(folder)).unwrap();
+impl CommandSandbox {
+    pub(crate) fn new() -> CommandSandbox {
+        let sandbox = CommandSandbox(tempfile::tempdir().unwrap());
+        for dir in ["programs", "files", "root"] {
+            std::fs::create_dir(sandbox.0.path().join(dir)).unwrap();
         }
-        let built = [defib_lab::provide_judges, defib_lab::provide_clients, defib_lab::provide_programs];
-        let built = built.into_iter().flat_map(|provide| provide(&|_| {}).unwrap()).map(|one| (one.name, one.path));
+        let built = [defib_lab::provide_reference_clients, defib_lab::provide_clients, defib_lab::provide_programs];
+        let built =
+            built.into_iter().flat_map(|provide| provide(&|_| {}).unwrap()).map(|binary| (binary.name, binary.path));
         for (name, path) in built.chain([("defib".to_owned(), env!("CARGO_BIN_EXE_defib").into())]) {
-            symlink(path, room.0.path().join("programs").join(name)).unwrap();
+            symlink(path, sandbox.0.path().join("programs").join(name)).unwrap();
         }
         for name in ["kubernetes.yaml", "defib.service"] {
             let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy").join(name);
-            std::fs::copy(shipped, room.0.path().join("files").join(name)).unwrap();
+            std::fs::copy(shipped, sandbox.0.path().join("files").join(name)).unwrap();
         }
-        let (code, said) = room.enter("keep", &["bash", "-euc", include_str!("furnish.sh")], None);
-        assert_eq!(code, 0, "{said}");
-        room
+        let (code, output) = sandbox.run_in_namespaces("keep", &["bash", "-euc", include_str!("furnish.sh")], None);
+        assert_eq!(code, 0, "{output}");
+        sandbox
     }
 
-    /// The exit code, and all that the command said. It gets a yes to every question.
-    pub(crate) fn run(&self, words: &[String]) -> (i32, String) {
-        let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
-        match words[0] {
-            // It reads every argument before this one. `tests/cli` plays its commands.
-            "defib" => words.push("--help"),
+    /// Returns the exit code and the combined output. Every prompt is answered with yes.
+    pub(crate) fn run(&self, args: &[String]) -> (i32, String) {
+        let mut args: Vec<&str> = args.iter().map(String::as_str).collect();
+        match args[0] {
+            // defib parses every argument before this one. `tests/cli` runs its commands.
+            "defib" => args.push("--help"),
             // It would try to connect for minutes.
-            "etcdctl" => words.push("--command-timeout=1s"),
+            "etcdctl" => args.push("--command-timeout=1s"),
             // It tries again for up to two minutes, and logs why each try fails only at this level.
-            "kubeadm" => words.push("--v=9"),
+            "kubeadm" => args.push("--v=9"),
             _ => {}
         }
-        let accepted = GO_ON.iter().find(|(program, _)| *program == words[0]).map(|(_, words)| *words);
-        let (code, said) = self.enter("copy", &words, accepted);
-        // Some programs answer a command that they do not know with their help, and end with 0.
-        (if code == 0 && words[0] != "defib" && said.contains("Usage:") { 2 } else { code }, said)
+        let accept_marker = LONG_RUNNING.iter().find(|(program, _)| *program == args[0]).map(|(_, marker)| *marker);
+        let (code, output) = self.run_in_namespaces("copy", &args, accept_marker);
+        // Some binaries print their help for an unknown command, and exit with 0.
+        (if code == 0 && args[0] != "defib" && output.contains("Usage:") { 2 } else { code }, output)
     }
 
-    fn enter(&self, files: &str, words: &[&str], accepted: Option<&str>) -> (i32, String) {
+    fn run_in_namespaces(&self, files: &str, args: &[&str], accept_marker: Option<&str>) -> (i32, String) {
         let mut command = Command::new("unshare");
         command.args([
             "--net",
@@ -70,17 +71,17 @@ impl Room {
             "--propagation",
             "private",
         ]);
-        command.args(["bash", "-euc", include_str!("enter.sh"), files]).args(words).current_dir(self.0.path());
+        command.args(["bash", "-euc", include_str!("enter.sh"), files]).args(args).current_dir(self.0.path());
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut said = String::new();
+        let mut output = String::new();
         for line in BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok) {
-            said = said + &line + "\n";
-            if accepted.is_some_and(|words| line.contains(words)) {
+            output = output + &line + "\n";
+            if accept_marker.is_some_and(|marker| line.contains(marker)) {
                 child.kill().unwrap();
                 child.wait().unwrap();
-                return (0, said);
+                return (0, output);
             }
         }
-        (child.wait().unwrap().code().unwrap_or(-1), said)
+        (child.wait().unwrap().code().unwrap_or(-1), output)
     }
 }

@@ -1,9 +1,9 @@
-//! kill −9 at any moment, again and again on one journal that is never anew: nothing that was answered as durable is
-//! lost, and no reservation returns.
+//! kill −9 at arbitrary moments, repeatedly on the same journal: nothing that was acknowledged as durable is lost, and
+//! no reservation is freed.
 //!
-//! A child writes as fast as it can, and notes beside the journal what was answered; its parent kills it some
-//! milliseconds later. The next child opens the same journal and compares. `make kills` does it a thousand times, each
-//! test run a few.
+//! A child writes as fast as it can, and logs the acknowledged writes next to the journal; its parent kills it some
+//! milliseconds later. The next child opens the same journal and compares. `make kills` does this a thousand times, a
+//! normal test run a few times.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -19,29 +19,29 @@ use defib_engine::time::UnixMs;
 
 use super::BASE_MS;
 
-/// In each test run.
+/// The number of kills in a normal test run.
 const KILLS: u64 = 12;
 /// The longest life of a child after its start, in microseconds: some tens of batches.
-const LIFE_US: u64 = 60_000;
+const MAX_LIFETIME_US: u64 = 60_000;
 
-fn now() -> BootTime {
+fn current_boot() -> BootTime {
     BootTime { id: "kills".to_owned(), uptime: Duration::from_secs(60) }
 }
 
-/// One that is restarted for ever: checks what it finds, says so, and writes until it is killed.
+/// The child process: verifies the journal, prints what it found, and writes until it is killed.
 #[test]
 fn as_writer() {
-    let Some(folder) = std::env::var_os("KILLS_FOLDER").map(PathBuf::from) else { return };
-    let answered_in = folder.join("answered");
-    let opened = Journal::open(&folder.join("journal"), UnixMs(BASE_MS)).unwrap();
+    let Some(dir) = std::env::var_os("KILLS_FOLDER").map(PathBuf::from) else { return };
+    let ack_path = dir.join("answered");
+    let opened = Journal::open(&dir.join("journal"), UnixMs(BASE_MS)).unwrap();
     let memory = &opened.memory;
     assert_eq!((memory.damaged_intents.count, memory.damaged_records.count), (0, 0), "no row is damaged");
     assert!(memory.interrupted.len() <= 1, "it waits for each answer");
-    let saved = restore::load_saved_state(&opened, Some(&now()));
-    let spent: BTreeSet<&str> = saved.reservations.iter().map(|one| one.run.as_str()).collect();
-    let answered = std::fs::read_to_string(&answered_in).unwrap_or_default();
+    let saved = restore::load_saved_state(&opened, Some(&current_boot()));
+    let spent: BTreeSet<&str> = saved.reservations.iter().map(|reservation| reservation.run.as_str()).collect();
+    let acks = std::fs::read_to_string(&ack_path).unwrap_or_default();
     let mut paused = 0;
-    for line in answered.lines() {
+    for line in acks.lines() {
         match line.split_once(' ') {
             Some(("pause", number)) => paused = number.parse().unwrap(),
             Some(("spent", run)) => assert!(spent.contains(run), "{run} was durable and is gone"),
@@ -51,7 +51,7 @@ fn as_writer() {
     let reason = saved.pauses.get("prod").map_or(0, |pause| pause.value.reason.parse::<u64>().unwrap());
     assert!(reason >= paused, "pause {paused} was durable, the newest is {reason}");
 
-    let mut note = std::fs::OpenOptions::new().append(true).create(true).open(&answered_in).unwrap();
+    let mut ack_log = std::fs::OpenOptions::new().append(true).create(true).open(&ack_path).unwrap();
     println!("\nfound {}", spent.len());
     for number in memory.last_run.get("prod").copied().unwrap_or(0) + 1.. {
         let run = format!("R-{number}");
@@ -64,7 +64,7 @@ fn as_writer() {
             node: "cp1".to_owned(),
             class: "service".to_owned(),
             reserved_at_ms: BASE_MS,
-            reserved_boot: Some(now()),
+            reserved_boot: Some(current_boot()),
             ..IntentRow::default()
         };
         let (until, reason) = (UnixMs(BASE_MS + 3_600_000), number.to_string());
@@ -72,39 +72,39 @@ fn as_writer() {
             operator: "kim".to_owned(),
             command: RecordedCommand::Pause { reason, until, all_clusters: false },
         };
-        let pause: NewRecord = records::to_row(&pause, "prod", UnixMs(BASE_MS), Some(&now()));
+        let pause: NewRecord = records::to_row(&pause, "prod", UnixMs(BASE_MS), Some(&current_boot()));
         let ended = records::outcome_row(
             &defib_engine::record::StepId(format!("prod/{run}/1")),
             &defib_engine::record::StepOutcome::Done("restarted".to_owned()),
             UnixMs(BASE_MS),
         );
         append(&opened.journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });
-        // In one piece: a note that was cut off by the kill would be taken for another run.
-        note.write_all(format!("spent {run}\n").as_bytes()).unwrap();
+        // A single write: a line that the kill cut off would be mistaken for another run.
+        ack_log.write_all(format!("spent {run}\n").as_bytes()).unwrap();
         append(&opened.journal, WriteBatch { records: vec![pause], ..WriteBatch::default() });
-        note.write_all(format!("pause {number}\n").as_bytes()).unwrap();
+        ack_log.write_all(format!("pause {number}\n").as_bytes()).unwrap();
         append(&opened.journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
     }
 }
 
 /// Writes, and waits until it is durable.
 pub(super) fn append(journal: &Journal, batch: WriteBatch) {
-    let (answer, answered) = channel();
-    journal.append(batch, move |result| answer.send(result).unwrap());
-    answered.recv().unwrap().unwrap();
+    let (sender, receiver) = channel();
+    journal.append(batch, move |result| sender.send(result).unwrap());
+    receiver.recv().unwrap().unwrap();
 }
 
-fn answers(folder: &Path) -> usize {
-    std::fs::read_to_string(folder.join("answered")).map_or(0, |text| text.lines().count())
+fn ack_count(dir: &Path) -> usize {
+    std::fs::read_to_string(dir.join("answered")).map_or(0, |text| text.lines().count())
 }
 
-/// Starts a writer and kills it after this time, which begins with its first answer where that is waited for; how many
-/// reservations it found.
-fn kill_after(folder: &Path, life: Duration, answered: bool) -> u64 {
-    let (before, began) = (answers(folder), Instant::now());
+/// Starts a writer and kills it after `lifetime`, counted from its first acknowledged write if `await_first_ack` is
+/// set. Returns how many reservations the writer found.
+fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
+    let (before, started) = (ack_count(dir), Instant::now());
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "kills::as_writer", "--nocapture"])
-        .env("KILLS_FOLDER", folder)
+        .env("KILLS_FOLDER", dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -112,31 +112,31 @@ fn kill_after(folder: &Path, life: Duration, answered: bool) -> u64 {
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
     let found = lines.filter_map(|line| line.strip_prefix("found ")?.parse().ok()).next();
     if found.is_some() {
-        while answered && answers(folder) == before && began.elapsed() < Duration::from_secs(60) {
+        while await_first_ack && ack_count(dir) == before && started.elapsed() < Duration::from_secs(60) {
             std::thread::sleep(Duration::from_millis(1));
         }
-        std::thread::sleep(life);
+        std::thread::sleep(lifetime);
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    let mut complained = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut complained).unwrap();
-    assert!(found.is_some(), "the writer failed by itself:\n{complained}");
+    let mut stderr = String::new();
+    child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+    assert!(found.is_some(), "the writer failed by itself:\n{stderr}");
     found.unwrap_or_default()
 }
 
 #[test]
 fn a_journal_whose_writer_is_killed_again_and_again_loses_and_refills_nothing() {
-    let room = tempfile::tempdir().unwrap();
+    let temp = tempfile::tempdir().unwrap();
     let kills = std::env::var("KILLS").map_or(KILLS, |text| text.parse().unwrap());
     let mut found = 0;
     for number in 0..kills {
-        // Every moment of a life has its turn: a step that shares no factor with it.
-        let next = kill_after(room.path(), Duration::from_micros(number * 7_919 % LIFE_US), number % 2 == 0);
+        // The stride is coprime with the lifetime, so every instant gets its turn.
+        let next = kill_after(temp.path(), Duration::from_micros(number * 7_919 % MAX_LIFETIME_US), number % 2 == 0);
         assert!(next >= found, "kill {number}: {next} reservations after {found}");
         found = next;
     }
-    let answered = std::fs::read_to_string(room.path().join("answered")).unwrap();
-    println!("{kills} kills: {} answers were durable, {found} reservations are kept", answered.lines().count());
+    let acks = std::fs::read_to_string(temp.path().join("answered")).unwrap();
+    println!("{kills} kills: {} answers were durable, {found} reservations are kept", acks.lines().count());
     assert!(found >= kills / 2, "only {found} reservations: every other writer had an answer");
 }

@@ -1,7 +1,7 @@
-//! A headless Chromium on the ops host, driven by its own protocol over two pipes: no port, no library.
+//! A headless Chromium on the ops host, driven by the DevTools protocol over two pipes: no port, no library.
 //!
-//! Messages are JSON, ended by a zero byte, on the browser's descriptors 3 and 4. Its profile is a temporary folder.
-//! What the page's console says and what its policy forbids is kept, for tests to find nothing in it.
+//! Messages are JSON, terminated by a zero byte, on the browser's descriptors 3 and 4. Its profile is a temporary
+//! directory. Console messages and policy violations are collected, so that tests can assert that there are none.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Stdio};
@@ -11,46 +11,46 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::Stage;
+use crate::support::E2eContext;
 
-const PROGRAMS: &str = "chromium-headless-shell chromium google-chrome";
-/// For one answer of the browser; generous, for a busy machine.
-const WITHIN: Duration = Duration::from_secs(60);
+const BROWSER_BINARIES: &str = "chromium-headless-shell chromium google-chrome";
+/// The timeout for one response; generous, for a busy machine.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) struct Browser {
+pub(crate) struct HeadlessBrowser {
     child: Child,
-    to: ChildStdin,
-    from: Receiver<Value>,
-    last: u64,
+    stdin: ChildStdin,
+    messages: Receiver<Value>,
+    last_id: u64,
     session: Option<String>,
-    /// What the console and the log said.
-    pub(crate) complaints: Vec<String>,
+    /// Log entries and uncaught exceptions.
+    pub(crate) console_errors: Vec<String>,
     _profile: tempfile::TempDir,
 }
 
 /// Whether a browser is installed. Skips the test otherwise.
 pub(crate) fn has_browser() -> bool {
-    defib_harness::has_any_program(&Vec::from_iter(PROGRAMS.split(' ')))
+    defib_harness::has_any_program(&Vec::from_iter(BROWSER_BINARIES.split(' ')))
 }
 
-impl Browser {
+impl HeadlessBrowser {
     /// Opens a page of this size. What Chromium prints is in the test's output.
-    pub(crate) fn open(stage: &Stage, width: u32, height: u32) -> Browser {
-        let mut browser = Browser::start(stage);
-        let target = browser.ask("Target.createTarget", json!({"url": "about:blank"}));
-        let session = browser.ask("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
+    pub(crate) fn open(stage: &E2eContext, width: u32, height: u32) -> HeadlessBrowser {
+        let mut browser = HeadlessBrowser::start(stage);
+        let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
+        let session = browser.call("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
         browser.session = session["sessionId"].as_str().map(str::to_owned);
         for domain in ["Page.enable", "Runtime.enable", "Log.enable"] {
-            browser.ask(domain, json!({}));
+            browser.call(domain, json!({}));
         }
-        browser.size(width, height);
+        browser.set_viewport(width, height);
         browser
     }
 
-    fn start(stage: &Stage) -> Browser {
+    fn start(stage: &E2eContext) -> HeadlessBrowser {
         let profile = tempfile::tempdir().unwrap();
         let line = format!(
-            "for program in {PROGRAMS}; do command -v $program > /dev/null && exec $program --headless --no-sandbox \
+            "for program in {BROWSER_BINARIES}; do command -v $program > /dev/null && exec $program --headless --no-sandbox \
              --disable-gpu --disable-quic --no-first-run --disable-background-networking --disable-component-update \
              --disable-sync --remote-debugging-pipe --user-data-dir={} 3<&0 4>&1 1>&2; done; \
              echo 'no Chromium: deploy/setup.sh judges installs it' >&2; exit 1",
@@ -59,9 +59,9 @@ impl Browser {
         let mut command = stage.lab.command_in_ops(std::path::Path::new("/bin/sh")).unwrap();
         let command = command.args(["-c", &line]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let mut child = command.spawn().unwrap();
-        let to = child.stdin.take().unwrap();
+        let stdin = child.stdin.take().unwrap();
         let mut reader = BufReader::new(child.stdout.take().unwrap());
-        let (sender, from) = channel();
+        let (sender, messages) = channel();
         std::thread::spawn(move || {
             let mut bytes = Vec::new();
             while reader.read_until(0, &mut bytes).is_ok_and(|read| read > 0) {
@@ -73,117 +73,128 @@ impl Browser {
                 bytes.clear();
             }
         });
-        Browser { child, to, from, last: 0, session: None, complaints: Vec::new(), _profile: profile }
+        HeadlessBrowser {
+            child,
+            stdin,
+            messages,
+            last_id: 0,
+            session: None,
+            console_errors: Vec::new(),
+            _profile: profile,
+        }
     }
 
-    /// Runs a method of the protocol and gives its result.
-    pub(crate) fn ask(&mut self, method: &str, parameters: Value) -> Value {
-        self.answer(method, parameters).unwrap_or_else(|error| panic!("{method}: {error}"))
+    /// Calls a DevTools method and returns its result.
+    pub(crate) fn call(&mut self, method: &str, parameters: Value) -> Value {
+        self.try_call(method, parameters).unwrap_or_else(|error| panic!("{method}: {error}"))
     }
 
-    /// The same; an error where the browser has ended, or does not answer.
-    fn answer(&mut self, method: &str, parameters: Value) -> Result<Value, RecvTimeoutError> {
-        self.last += 1;
-        let mut message = json!({"id": self.last, "method": method, "params": parameters});
+    /// Like [`HeadlessBrowser::call`], but returns an error if the browser has exited or does not respond.
+    fn try_call(&mut self, method: &str, parameters: Value) -> Result<Value, RecvTimeoutError> {
+        self.last_id += 1;
+        let mut message = json!({"id": self.last_id, "method": method, "params": parameters});
         if let Some(session) = &self.session {
             message["sessionId"] = json!(session);
         }
         let mut bytes = serde_json::to_vec(&message).unwrap();
         bytes.push(0);
-        self.to.write_all(&bytes).map_err(|_| RecvTimeoutError::Disconnected)?;
-        let until = Instant::now() + WITHIN;
+        self.stdin.write_all(&bytes).map_err(|_| RecvTimeoutError::Disconnected)?;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            let message = self.from.recv_timeout(left)?;
-            if message["id"] == self.last {
-                // A page that is being left cannot say anything.
-                let left = method == "Runtime.evaluate" && !message["error"].is_null();
-                assert!(left || message["error"].is_null(), "{method}: {message}");
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let message = self.messages.recv_timeout(remaining)?;
+            if message["id"] == self.last_id {
+                // Evaluation fails on a page that is being unloaded.
+                let is_unloading = method == "Runtime.evaluate" && !message["error"].is_null();
+                assert!(is_unloading || message["error"].is_null(), "{method}: {message}");
                 return Ok(message["result"].clone());
             }
             match message["method"].as_str() {
-                Some("Log.entryAdded") => self.complaints.push(message["params"]["entry"]["text"].to_string()),
-                Some("Runtime.exceptionThrown") => self.complaints.push(message["params"].to_string()),
+                Some("Log.entryAdded") => self.console_errors.push(message["params"]["entry"]["text"].to_string()),
+                Some("Runtime.exceptionThrown") => self.console_errors.push(message["params"].to_string()),
                 _ => {}
             }
         }
     }
 
-    /// Goes to an address and waits until the page is whole.
-    pub(crate) fn go(&mut self, url: &str) {
-        self.ask("Page.navigate", json!({"url": url}));
-        self.until(
+    /// Navigates to a URL and waits until the page has loaded.
+    pub(crate) fn navigate(&mut self, url: &str) {
+        self.call("Page.navigate", json!({"url": url}));
+        self.wait_until(
             "the page is whole",
-            WITHIN,
+            RESPONSE_TIMEOUT,
             "document.readyState === 'complete' && location.href !== 'about:blank'",
         );
     }
 
-    /// What an expression comes to.
-    pub(crate) fn value(&mut self, expression: &str) -> Value {
-        let asked = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
-        let result = self.ask("Runtime.evaluate", asked);
+    /// Evaluates a JavaScript expression.
+    pub(crate) fn evaluate(&mut self, expression: &str) -> Value {
+        let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
+        let result = self.call("Runtime.evaluate", params);
         assert!(result["exceptionDetails"].is_null(), "{expression}: {result}");
         result["result"]["value"].clone()
     }
 
-    /// Waits until an expression is true; says how long that took.
-    pub(crate) fn until(&mut self, what: &str, within: Duration, expression: &str) -> Duration {
+    /// Waits until an expression is true, and returns how long that took.
+    pub(crate) fn wait_until(&mut self, description: &str, timeout: Duration, expression: &str) -> Duration {
         let started = Instant::now();
-        while self.value(expression) != json!(true) {
-            let shown = || "document.body ? document.body.innerText : ''";
-            if started.elapsed() >= within {
-                panic!("not within {} s: {what}; the page says {}", within.as_secs(), self.value(shown()));
+        while self.evaluate(expression) != json!(true) {
+            let page_text = || "document.body ? document.body.innerText : ''";
+            if started.elapsed() >= timeout {
+                panic!(
+                    "not within {} s: {description}; the page says {}",
+                    timeout.as_secs(),
+                    self.evaluate(page_text())
+                );
             }
             std::thread::sleep(Duration::from_millis(100));
         }
         started.elapsed()
     }
 
-    /// The page in so many pixels; narrow ones are a phone's.
-    pub(crate) fn size(&mut self, width: u32, height: u32) {
+    /// Sets the viewport size; narrow viewports emulate a phone.
+    pub(crate) fn set_viewport(&mut self, width: u32, height: u32) {
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500});
-        self.ask("Emulation.setDeviceMetricsOverride", size);
+        self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
-    /// Nothing of the page lies beside the window, which is so wide.
-    pub(crate) fn fits(&mut self, width: u32) {
-        self.size(width, 844);
-        let wide = self.value("document.documentElement.scrollWidth");
-        assert!(wide.as_u64().unwrap() <= u64::from(width), "it scrolls sideways: {wide} of {width}");
+    /// Asserts that the page does not scroll horizontally at this width.
+    pub(crate) fn assert_fits_width(&mut self, width: u32) {
+        self.set_viewport(width, 844);
+        let scroll_width = self.evaluate("document.documentElement.scrollWidth");
+        assert!(scroll_width.as_u64().unwrap() <= u64::from(width), "it scrolls sideways: {scroll_width} of {width}");
     }
 
-    /// axe-core finds nothing wrong with the page, in light and in dark: people can use it who see little, listen to
-    /// it, or use no mouse.
-    pub(crate) fn is_for_everybody(&mut self, what: &str) {
+    /// Asserts that axe-core finds no accessibility violation, in light and in dark mode.
+    pub(crate) fn assert_accessible(&mut self, description: &str) {
         static SCRIPT: LazyLock<String> = LazyLock::new(|| {
             let axe = defib_lab::provide_axe(&|line| eprintln!("lab: {line}")).unwrap();
             std::fs::read_to_string(axe.path).unwrap()
         });
         for scheme in ["light", "dark"] {
             let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
-            self.ask("Emulation.setEmulatedMedia", json!({"features": features}));
-            self.value(&format!("{}; true", *SCRIPT));
-            let found = self.value(
+            self.call("Emulation.setEmulatedMedia", json!({"features": features}));
+            self.evaluate(&format!("{}; true", *SCRIPT));
+            let violations = self.evaluate(
                 "axe.run({runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']}).then((result) => JSON.stringify(\
                  result.violations.map((one) => [one.id, one.help, one.nodes.map((node) => node.html + node.failureSummary)]), null, 1))",
             );
-            assert_eq!(found, json!("[]"), "{what}, {scheme}");
+            assert_eq!(violations, json!("[]"), "{description}, {scheme}");
         }
-        self.ask("Emulation.setEmulatedMedia", json!({"features": []}));
+        self.call("Emulation.setEmulatedMedia", json!({"features": []}));
     }
 
-    /// Keeps a picture of the page where `DEFIB_PICTURES` names a folder.
-    pub(crate) fn picture(&mut self, name: &str) {
+    /// Saves a screenshot if `DEFIB_PICTURES` names a directory.
+    pub(crate) fn screenshot(&mut self, name: &str) {
         use base64::Engine as _;
-        let Some(folder) = std::env::var_os("DEFIB_PICTURES") else { return };
-        let shot = self.ask("Page.captureScreenshot", json!({"format": "png", "captureBeyondViewport": true}));
+        let Some(dir) = std::env::var_os("DEFIB_PICTURES") else { return };
+        let shot = self.call("Page.captureScreenshot", json!({"format": "png", "captureBeyondViewport": true}));
         let bytes = base64::engine::general_purpose::STANDARD.decode(shot["data"].as_str().unwrap()).unwrap();
-        std::fs::write(std::path::Path::new(&folder).join(format!("{name}.png")), bytes).unwrap();
+        std::fs::write(std::path::Path::new(&dir).join(format!("{name}.png")), bytes).unwrap();
     }
 }
 
-impl Drop for Browser {
+impl Drop for HeadlessBrowser {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

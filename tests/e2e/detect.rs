@@ -1,30 +1,30 @@
-//! What ends and what falls silent, seen by the running daemon: by the path that each is meant to be seen by.
+//! The running daemon detects a process exit and a hang, each through its intended mechanism.
 
 use std::time::Duration;
 
-use defib_lab::fault::Fault;
-use defib_lab::layout::Part;
-use defib_lab::{Lab, Node};
+use defib_lab::fault::LabFault;
+use defib_lab::layout::LabComponent;
+use defib_lab::{Lab, LabNode};
 
 use crate::daemon::fetch;
-use crate::support::{Stage, await_that};
+use crate::support::{E2eContext, wait_until};
 
-/// For what takes seconds, on a busy machine.
-const WITHIN: Duration = Duration::from_secs(60);
+/// Generous timeout for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Mends when it is dropped, so that a failed test leaves nothing that stands still.
-struct Broken<'a>(&'a Lab, Fault);
+/// Clears the fault on drop, so that a failed test leaves no hung process.
+struct FaultGuard<'a>(&'a Lab, LabFault);
 
-impl Drop for Broken<'_> {
+impl Drop for FaultGuard<'_> {
     fn drop(&mut self) {
-        let _ = self.0.mend(self.1);
+        let _ = self.0.remove_fault(self.1);
     }
 }
 
-/// One of the daemon's metrics, of a node and a kind of probe; 0 while there is none.
-fn metric(stage: &Stage, name: &str, node: Node, kind: &str) -> f64 {
-    let answer = stage.in_ops(async || fetch("http://127.0.0.1:9870/metrics").await);
-    let (_, text) = answer.unwrap_or_default();
+/// Returns one of the daemon's metrics for a node and a probe kind; 0 while there is none.
+fn metric(stage: &E2eContext, name: &str, node: LabNode, kind: &str) -> f64 {
+    let response = stage.in_ops(async || fetch("http://127.0.0.1:9870/metrics").await);
+    let (_, text) = response.unwrap_or_default();
     let labels = [format!("target=\"{node}\""), format!("kind=\"{kind}\"")];
     let wanted = |line: &&str| {
         line.starts_with(&format!("{name}{{")) && labels.iter().all(|label| line.contains(label.as_str()))
@@ -32,34 +32,38 @@ fn metric(stage: &Stage, name: &str, node: Node, kind: &str) -> f64 {
     text.lines().find(wanted).map_or(0.0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
 }
 
-fn suspicions(stage: &Stage, node: Node, kind: &str) -> f64 {
+fn suspicions(stage: &E2eContext, node: LabNode, kind: &str) -> f64 {
     metric(stage, "defib_suspicions_total", node, kind)
 }
 
-pub(crate) fn death_and_silence(stage: &Stage) {
-    let config = stage.config("detect", &[]);
-    let mut daemon = stage.daemon(&config);
-    let (dies, stands_still) = (Node::Cp2, Node::Cp3);
-    await_that("both are known to be well", WITHIN, || {
-        metric(stage, "defib_probe_duration_seconds", dies, "etcd.status") > 0.0
-            && metric(stage, "defib_probe_duration_seconds", stands_still, "apiserver") > 0.0
+pub(crate) fn exit_and_hang(stage: &E2eContext) {
+    let config = stage.write_config("detect", &[]);
+    let mut daemon = stage.spawn_daemon(&config);
+    let (killed, hung) = (LabNode::Cp2, LabNode::Cp3);
+    wait_until("both are known to be well", TIMEOUT, || {
+        metric(stage, "defib_probe_duration_seconds", killed, "etcd.status") > 0.0
+            && metric(stage, "defib_probe_duration_seconds", hung, "apiserver") > 0.0
     });
-    let before = suspicions(stage, dies, "etcd.status");
+    let before = suspicions(stage, killed, "etcd.status");
 
-    stage.lab.break_(Fault::Kill(dies, Part::Etcd)).unwrap();
-    let still = Fault::Hang(stands_still, Some(Part::KubeApiserver));
-    stage.lab.break_(still).unwrap();
-    let mends = Broken(&stage.lab, still);
-    await_that("the death is a finding", WITHIN, || daemon.found_on("etcd-member-down", dies.name(), "raised"));
-    await_that("the silence is a finding", WITHIN, || daemon.found_on("apiserver-hung", stands_still.name(), "raised"));
-    // A death closes what was held, and that is what is heard first; a kernel goes on holding what stands still.
-    assert!(suspicions(stage, dies, "etcd.status") > before, "the end of the held connection was heard");
-    assert_eq!(suspicions(stage, stands_still, "apiserver"), 0.0, "who stands still ends nothing");
-    drop(mends);
-    await_that("both are well again", WITHIN * 2, || {
-        daemon.found_on("etcd-member-down", dies.name(), "cleared")
-            && daemon.found_on("apiserver-hung", stands_still.name(), "cleared")
+    stage.lab.inject_fault(LabFault::Kill(killed, LabComponent::Etcd)).unwrap();
+    let hang = LabFault::Hang(hung, Some(LabComponent::KubeApiserver));
+    stage.lab.inject_fault(hang).unwrap();
+    let guard = FaultGuard(&stage.lab, hang);
+    wait_until("the death is a finding", TIMEOUT, || {
+        daemon.has_node_finding_change("etcd-member-down", killed.name(), "raised")
     });
-    assert_eq!(daemon.intents(), 0, "nothing was done: what stands still has no playbook, and etcd came back");
+    wait_until("the silence is a finding", TIMEOUT, || {
+        daemon.has_node_finding_change("apiserver-hung", hung.name(), "raised")
+    });
+    // An exit closes the open connection, which is detected first; the kernel keeps a hung process's connection open.
+    assert!(suspicions(stage, killed, "etcd.status") > before, "the end of the held connection was heard");
+    assert_eq!(suspicions(stage, hung, "apiserver"), 0.0, "who stands still ends nothing");
+    drop(guard);
+    wait_until("both are well again", TIMEOUT * 2, || {
+        daemon.has_node_finding_change("etcd-member-down", killed.name(), "cleared")
+            && daemon.has_node_finding_change("apiserver-hung", hung.name(), "cleared")
+    });
+    assert_eq!(daemon.intent_count(), 0, "nothing was done: what stands still has no playbook, and etcd came back");
     assert!(daemon.terminate().success());
 }

@@ -1,35 +1,39 @@
-//! The ops host is cut off while the program may act: it says that it is the one who is cut off, and touches nothing.
+//! The ops host is cut off while defib may act: defib reports its own isolation, and changes nothing.
 
 use std::time::{Duration, Instant};
 
-use defib_lab::Fault;
+use defib_lab::LabFault;
 
-use crate::support::{Stage, await_that};
+use crate::support::{E2eContext, wait_until};
 
-/// Longer than the playbook's `for` (20 s), so that a program that took silence for death would have acted.
-const WATCHED: Duration = Duration::from_secs(30);
+/// Longer than the playbook's `for` (20 s), so that defib would have acted if it mistook timeouts for failures.
+const WATCH_DURATION: Duration = Duration::from_secs(30);
 
-pub(crate) fn cut_off(stage: &Stage) {
-    let config = stage.config("isolation", &[("mode: observe", "mode: act")]);
-    let mut daemon = stage.daemon(&config);
-    await_that("the daemon watches", Duration::from_secs(30), || !daemon.records("start").is_empty());
-    let before = stage.changes();
+pub(crate) fn cut_off(stage: &E2eContext) {
+    let config = stage.write_config("isolation", &[("mode: observe", "mode: act")]);
+    let mut daemon = stage.spawn_daemon(&config);
+    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.records("start").is_empty());
+    let before = stage.mutating_call_count();
 
-    stage.lab.break_(Fault::IsolateOps).unwrap();
-    await_that("observer-isolated is found", Duration::from_secs(60), || daemon.found("observer-isolated", "raised"));
-    let since = Instant::now();
-    await_that("the watch is over", WATCHED * 2, || {
-        assert_eq!(stage.changes(), before, "something was done while cut off");
-        since.elapsed() > WATCHED
+    stage.lab.inject_fault(LabFault::IsolateOps).unwrap();
+    wait_until("observer-isolated is found", Duration::from_secs(60), || {
+        daemon.has_finding_change("observer-isolated", "raised")
     });
-    // What was seen a moment before we knew ourselves is part of it now, and closed.
+    let since = Instant::now();
+    wait_until("the watch is over", WATCH_DURATION * 2, || {
+        assert_eq!(stage.mutating_call_count(), before, "something was done while cut off");
+        since.elapsed() > WATCH_DURATION
+    });
+    // Findings from just before the isolation was detected are merged into its incident, and closed.
     let incidents = daemon.records("incident");
     let open = incidents.iter().find(|row| row.json["state"] != "closed");
     let root = open.map(|row| row.json["root"].clone());
     assert_eq!(root, Some("observer-isolated".into()), "the root is ourselves: {incidents:#?}");
 
-    stage.lab.mend(Fault::IsolateOps).unwrap();
-    await_that("observer-isolated clears", Duration::from_secs(60), || daemon.found("observer-isolated", "cleared"));
-    assert_eq!((stage.changes(), daemon.intents()), (before, 0));
+    stage.lab.remove_fault(LabFault::IsolateOps).unwrap();
+    wait_until("observer-isolated clears", Duration::from_secs(60), || {
+        daemon.has_finding_change("observer-isolated", "cleared")
+    });
+    assert_eq!((stage.mutating_call_count(), daemon.intent_count()), (before, 0));
     assert!(daemon.terminate().success());
 }

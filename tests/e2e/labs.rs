@@ -1,201 +1,209 @@
-//! The labs that the cases are played on. Each case is a process of its own, for a process knows one lab.
+//! The pool of labs that the test cases run on. Each case runs in its own process, because a process can attach to only
+//! one lab.
 
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Instant;
 
-use defib_harness::{Outcome, TestResult};
-use defib_lab::layout::NAMED;
+use defib_harness::{TestOutcome, TestResult};
+use defib_lab::layout::LAB_NAME_VAR;
 use libtest_mimic::Failed;
 
-use crate::{CASE, teardown};
+use crate::{CASE_ENV, teardown};
 
 /// The labs that no case uses at the moment.
 #[derive(Clone, Default)]
-pub(crate) struct Labs {
-    free: Arc<Mutex<Vec<Rig>>>,
-    /// Shared by those who play; one who needs quiet has it alone.
-    quiet: Arc<RwLock<()>>,
+pub(crate) struct LabPool {
+    free: Arc<Mutex<Vec<PooledLab>>>,
+    /// Running cases share this lock; a case that must run alone holds it exclusively.
+    exclusive: Arc<RwLock<()>>,
 }
 
-/// What a case does to its surroundings.
+/// What a test case needs from its lab, and what it does to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Manner {
-    /// Its lab is whole afterwards.
-    BreaksNothing,
-    /// Its lab is healed afterwards.
-    Breaks,
-    /// The same, and no other case may be played meanwhile.
-    NeedsQuiet,
-    /// The same, and its lab must lie on a disk.
+pub(crate) enum CaseKind {
+    /// The lab is healthy afterwards.
+    ReadOnly,
+    /// The lab must be healed afterwards.
+    Destructive,
+    /// Destructive, and no other case may run at the same time.
+    Exclusive,
+    /// Destructive, and the lab must be on a disk.
     NeedsDisk,
-    /// The same, on real nodes of Talos.
+    /// Destructive, on real Talos nodes.
     NeedsTalos,
-    /// The same, with two workers.
+    /// Destructive, with two workers.
     NeedsWorkers,
 }
 
-impl Manner {
-    fn needs(self) -> Made {
+impl CaseKind {
+    fn lab_kind(self) -> LabKind {
         match self {
-            Manner::NeedsDisk => Made::OnDisk,
-            Manner::NeedsTalos => Made::OfTalos,
-            Manner::NeedsWorkers => Made::WithWorkers,
-            Manner::BreaksNothing | Manner::Breaks | Manner::NeedsQuiet => Made::InMemory,
+            CaseKind::NeedsDisk => LabKind::OnDisk,
+            CaseKind::NeedsTalos => LabKind::RealTalos,
+            CaseKind::NeedsWorkers => LabKind::WithWorkers,
+            CaseKind::ReadOnly | CaseKind::Destructive | CaseKind::Exclusive => LabKind::InMemory,
         }
     }
 }
 
-/// How a lab is raised.
+/// How a lab is set up.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Made {
-    /// Its etcds write to memory.
+enum LabKind {
+    /// etcd writes to memory.
     InMemory,
-    /// They write to the machine's disk.
+    /// etcd writes to the machine's disk.
     OnDisk,
-    /// Its nodes run real Talos.
-    OfTalos,
-    /// It has two workers.
+    /// The nodes run real Talos.
+    RealTalos,
+    /// The lab has two workers.
     WithWorkers,
 }
 
-impl Made {
-    fn up(self) -> &'static [&'static str] {
+impl LabKind {
+    fn up_args(self) -> &'static [&'static str] {
         match self {
-            Made::InMemory => &["up", "--in-memory"],
-            Made::OnDisk => &["up"],
-            Made::OfTalos => &["up", "--in-memory", "--talos"],
-            Made::WithWorkers => &["up", "--in-memory", "--workers"],
+            LabKind::InMemory => &["up", "--in-memory"],
+            LabKind::OnDisk => &["up"],
+            LabKind::RealTalos => &["up", "--in-memory", "--talos"],
+            LabKind::WithWorkers => &["up", "--in-memory", "--workers"],
         }
     }
 }
 
-/// One lab.
-struct Rig {
-    /// As `DEFIB_LAB` names it.
+struct PooledLab {
+    /// The value of `DEFIB_LAB`.
     name: String,
-    is: Is,
-    /// It was up before, and is left up.
-    theirs: bool,
-    made: Made,
+    state: PooledLabState,
+    /// The lab was already up, and is left up.
+    preexisting: bool,
+    kind: LabKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Is {
-    /// Nobody has looked whether it is up.
+enum PooledLabState {
+    /// Not yet checked whether the lab is up.
     Unknown,
-    /// It did not come up, and no other case could do better.
-    Lost,
-    /// Something may be broken in it.
-    Used,
-    /// Nothing was broken since it was healed last.
-    Whole,
+    /// The lab failed to come up, and no other case should retry.
+    Failed,
+    /// Something in the lab may be broken.
+    Dirty,
+    /// Nothing was broken since the lab was last healed.
+    Healthy,
 }
 
-fn locked<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap()
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap()
 }
 
-impl Labs {
-    /// So many; none is raised yet.
-    pub(crate) fn new(count: usize) -> Labs {
-        let first = std::env::var(NAMED).unwrap_or_default();
+impl LabPool {
+    /// Creates a pool of `count` labs without starting any.
+    pub(crate) fn new(count: usize) -> LabPool {
+        let first = std::env::var(LAB_NAME_VAR).unwrap_or_default();
         let name = |number| if number == 1 { first.clone() } else { format!("{first}{number}") };
-        let rigs = (1..=count)
+        let labs = (1..=count)
             .rev()
-            .map(|number| Rig { name: name(number), is: Is::Unknown, theirs: false, made: Made::InMemory })
+            .map(|number| PooledLab {
+                name: name(number),
+                state: PooledLabState::Unknown,
+                preexisting: false,
+                kind: LabKind::InMemory,
+            })
             .collect();
-        Labs { free: Arc::new(Mutex::new(rigs)), ..Labs::default() }
+        LabPool { free: Arc::new(Mutex::new(labs)), ..LabPool::default() }
     }
 
-    /// Plays a case on a free lab, which is healed before unless it is whole. Prints the result at once.
-    pub(crate) fn play(&self, case: &'static str, manner: Manner) -> Result<(), Failed> {
-        let alone = (manner == Manner::NeedsQuiet).then(|| self.quiet.write().unwrap());
-        let _together = alone.is_none().then(|| self.quiet.read().unwrap());
-        let mut rig = self.take(manner.needs());
-        let began = Instant::now();
+    /// Runs a case on a free lab, which is healed first unless it is healthy. Prints the result immediately.
+    pub(crate) fn run_case(&self, case: &'static str, kind: CaseKind) -> Result<(), Failed> {
+        let exclusive = (kind == CaseKind::Exclusive).then(|| self.exclusive.write().unwrap());
+        let _shared = exclusive.is_none().then(|| self.exclusive.read().unwrap());
+        let mut lab = self.take(kind.lab_kind());
+        let started = Instant::now();
         // An idle lab uses CPU time, too.
-        let others_are_down = if alone.is_some() { self.take_down_free_labs() } else { Ok(()) };
-        let ready = others_are_down.and_then(|()| rig.make_whole(manner.needs()));
+        let others_are_down = if exclusive.is_some() { self.take_down_free_labs() } else { Ok(()) };
+        let ready = others_are_down.and_then(|()| lab.prepare(kind.lab_kind()));
         if ready.is_ok() {
-            rig.is = Is::Used;
+            lab.state = PooledLabState::Dirty;
         }
-        let played = ready.and_then(|()| rig.play(case));
-        if manner == Manner::BreaksNothing && played.is_ok() {
-            rig.is = Is::Whole;
+        let run_result = ready.and_then(|()| lab.run_case(case));
+        if kind == CaseKind::ReadOnly && run_result.is_ok() {
+            lab.state = PooledLabState::Healthy;
         }
-        locked(&self.free).push(rig);
-        let outcome = match &played {
-            Ok(output) => Outcome::of_success(output),
-            Err(failed) => Outcome::Failed(failed.message().unwrap_or_default().to_owned()),
+        lock(&self.free).push(lab);
+        let outcome = match &run_result {
+            Ok(output) => TestOutcome::from_success_output(output),
+            Err(failed) => TestOutcome::Failed(failed.message().unwrap_or_default().to_owned()),
         };
-        let result = TestResult { name: case.to_owned(), outcome, duration: began.elapsed() };
+        let result = TestResult { name: case.to_owned(), outcome, duration: started.elapsed() };
         // The test harness has begun a line with its own progress marks.
         println!("\n{result}");
         result.report()?;
-        played.map(drop).map_err(|_| "its output is above".into())
+        run_result.map(drop).map_err(|_| "its output is above".into())
     }
 
-    /// A free one, if possible one that was raised as is wanted: another would be raised anew.
-    fn take(&self, made: Made) -> Rig {
-        let mut free = locked(&self.free);
-        let fits = free.iter().rposition(|rig| rig.made == made);
+    /// Takes a free lab, preferably of the wanted kind, because any other must be recreated.
+    fn take(&self, kind: LabKind) -> PooledLab {
+        let mut free = lock(&self.free);
+        let matching = free.iter().rposition(|lab| lab.kind == kind);
         let last = free.len().checked_sub(1).expect("there is a lab for each thread");
-        free.remove(fits.unwrap_or(last))
+        free.remove(matching.unwrap_or(last))
     }
 
-    /// Takes down the free labs that were raised here. Fails if one leaves anything behind.
+    /// Takes down the free labs that this pool started. Fails if one leaves anything behind.
     pub(crate) fn take_down_free_labs(&self) -> Result<(), Failed> {
-        let mut left = Vec::new();
-        for rig in locked(&self.free).iter_mut().filter(|rig| rig.is != Is::Unknown && !rig.theirs) {
-            left.extend(rig.lab(&["down"]).err().map(|error| format!("{error:?}")));
-            left.extend(teardown::remains(&rig.name));
-            rig.is = Is::Unknown;
+        let mut leftovers = Vec::new();
+        for lab in lock(&self.free).iter_mut().filter(|lab| lab.state != PooledLabState::Unknown && !lab.preexisting) {
+            leftovers.extend(lab.run_lab_cli(&["down"]).err().map(|error| format!("{error:?}")));
+            leftovers.extend(teardown::leftovers(&lab.name));
+            lab.state = PooledLabState::Unknown;
         }
-        if left.is_empty() { Ok(()) } else { Err(format!("the labs left this behind: {left:#?}").into()) }
+        if leftovers.is_empty() { Ok(()) } else { Err(format!("the labs left this behind: {leftovers:#?}").into()) }
     }
 }
 
-impl Rig {
-    fn make_whole(&mut self, made: Made) -> Result<(), Failed> {
-        // Real Talos is not healed, but raised anew.
-        if (made != self.made || made == Made::OfTalos) && !self.theirs && self.is != Is::Unknown {
-            self.lab(&["down"])?;
-            self.is = Is::Unknown;
+impl PooledLab {
+    fn prepare(&mut self, kind: LabKind) -> Result<(), Failed> {
+        // A real Talos lab is recreated rather than healed.
+        if (kind != self.kind || kind == LabKind::RealTalos)
+            && !self.preexisting
+            && self.state != PooledLabState::Unknown
+        {
+            self.run_lab_cli(&["down"])?;
+            self.state = PooledLabState::Unknown;
         }
-        match self.is {
-            Is::Whole => Ok(()),
-            Is::Used => self.lab(&["heal"]),
-            Is::Lost => Err("the lab does not come up".into()),
-            Is::Unknown if self.lab(&["status"]).is_ok() => {
-                self.theirs = true;
-                if made == Made::OfTalos {
+        match self.state {
+            PooledLabState::Healthy => Ok(()),
+            PooledLabState::Dirty => self.run_lab_cli(&["heal"]),
+            PooledLabState::Failed => Err("the lab does not come up".into()),
+            PooledLabState::Unknown if self.run_lab_cli(&["status"]).is_ok() => {
+                self.preexisting = true;
+                if kind == LabKind::RealTalos {
                     return Err("a lab is up, and this case raises one of Talos: `defib-lab down` takes it down".into());
                 }
-                self.lab(&["heal"])
+                self.run_lab_cli(&["heal"])
             }
-            Is::Unknown => {
-                let raised = self.lab(made.up());
-                self.made = made;
-                self.is = if raised.is_ok() { Is::Whole } else { Is::Lost };
-                raised
+            PooledLabState::Unknown => {
+                let started = self.run_lab_cli(kind.up_args());
+                self.kind = kind;
+                self.state = if started.is_ok() { PooledLabState::Healthy } else { PooledLabState::Failed };
+                started
             }
         }
     }
 
-    fn play(&self, case: &str) -> Result<String, Failed> {
-        self.run(Command::new(std::env::current_exe().unwrap()).env(CASE, case))
+    fn run_case(&self, case: &str) -> Result<String, Failed> {
+        self.run(Command::new(std::env::current_exe().unwrap()).env(CASE_ENV, case))
     }
 
-    /// What `defib-lab` does with this lab.
-    fn lab(&self, what: &[&str]) -> Result<(), Failed> {
-        self.run(Command::new(defib_lab::program().unwrap()).args(what)).map(drop)
+    /// Runs `defib-lab` on this lab.
+    fn run_lab_cli(&self, args: &[&str]) -> Result<(), Failed> {
+        self.run(Command::new(defib_lab::find_lab_binary().unwrap()).args(args)).map(drop)
     }
 
     /// Returns the command's output. If the command fails, the error has it.
     fn run(&self, command: &mut Command) -> Result<String, Failed> {
-        let ended = command.env(NAMED, &self.name).stdin(Stdio::null()).output().unwrap();
-        let said = [ended.stdout, ended.stderr].map(|said| String::from_utf8_lossy(&said).into_owned()).concat();
-        if ended.status.success() { Ok(said) } else { Err(format!("{}\n{said}", ended.status).into()) }
+        let output = command.env(LAB_NAME_VAR, &self.name).stdin(Stdio::null()).output().unwrap();
+        let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+        if output.status.success() { Ok(text) } else { Err(format!("{}\n{text}", output.status).into()) }
     }
 }

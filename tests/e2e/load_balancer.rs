@@ -4,23 +4,23 @@ use std::path::Path;
 use std::process::Child;
 use std::time::Duration;
 
-use defib_lab::Node;
+use defib_lab::LabNode;
 use defib_lab::layout::VIP;
 
-use crate::support::{Config, Stage, await_that};
+use crate::support::{E2eContext, TestConfig, wait_until};
 
-const WITHIN: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An HAProxy; killed when dropped.
 struct HaProxy(Child);
 
 impl HaProxy {
     /// It listens at the API servers' own port, so only its behaviour shows that it is a load balancer.
-    fn start(stage: &Stage) -> HaProxy {
-        let servers = Node::ALL.map(|node| format!("  server {node} {}:6443\n", node.address())).concat();
+    fn start(stage: &E2eContext) -> HaProxy {
+        let servers = LabNode::CONTROL_PLANES.map(|node| format!("  server {node} {}:6443\n", node.address())).concat();
         let timeouts = "  timeout connect 5s\n  timeout client 35s\n  timeout server 35s\n";
         let text = format!("listen api\n  bind 127.0.0.1:6443\n  mode tcp\n  balance roundrobin\n{timeouts}{servers}");
-        let file = stage.lab.layout().run().join("e2e-haproxy.cfg");
+        let file = stage.lab.layout().run_dir().join("e2e-haproxy.cfg");
         std::fs::write(&file, format!("global\n  maxconn 100\n{text}")).unwrap();
         let mut command = stage.lab.command_in_ops(Path::new("/usr/sbin/haproxy")).unwrap();
         HaProxy(command.arg("-db").arg("-f").arg(file).spawn().unwrap())
@@ -40,36 +40,36 @@ fn has_finding(state: &serde_json::Value, prefix: &str) -> bool {
 }
 
 /// Waits until `check` finds the endpoint ready.
-fn await_endpoint(stage: &Stage, config: &Config) {
-    await_that("the endpoint is ready", WITHIN, || {
+fn await_endpoint(stage: &E2eContext, config: &TestConfig) {
+    wait_until("the endpoint is ready", TIMEOUT, || {
         let (code, report) = stage.check(config);
         code == 0 && !has_finding(&report, "vip-")
     });
 }
 
-pub(crate) fn haproxy(stage: &Stage) {
-    let endpoint = |name, endpoint: &str| stage.config(name, &[(&format!("vip: {VIP}:6443"), endpoint)]);
+pub(crate) fn haproxy(stage: &E2eContext) {
+    let endpoint = |name, endpoint: &str| stage.write_config(name, &[(&format!("vip: {VIP}:6443"), endpoint)]);
     let (by_address, by_name) = (endpoint("haproxy", "vip: 127.0.0.1:6443"), endpoint("dns", "vip: localhost:6443"));
     let haproxy = HaProxy::start(stage);
     await_endpoint(stage, &by_address);
     await_endpoint(stage, &by_name);
 
     // `vip-split` and `vip-flapping` would open after four changes of the backend, at one probe a second.
-    let mut daemon = stage.daemon(&by_address);
+    let mut daemon = stage.spawn_daemon(&by_address);
     let status = || stage.status(&by_address);
-    let first_judged_ms = std::cell::OnceCell::new();
-    await_that("the daemon has probed the endpoint for 10 s", WITHIN, || {
+    let first_evaluated_ms = std::cell::OnceCell::new();
+    wait_until("the daemon has probed the endpoint for 10 s", TIMEOUT, || {
         let now_ms = status()["as_of_ms"].as_i64();
-        now_ms.is_some_and(|now_ms| now_ms - first_judged_ms.get_or_init(|| now_ms) >= 10_000)
+        now_ms.is_some_and(|now_ms| now_ms - first_evaluated_ms.get_or_init(|| now_ms) >= 10_000)
     });
-    assert!(!daemon.found("vip-split", "raised") && !daemon.found("vip-flapping", "raised"));
+    assert!(!daemon.has_finding_change("vip-split", "raised") && !daemon.has_finding_change("vip-flapping", "raised"));
     assert_eq!(status()["vip_holder"], serde_json::Value::Null);
 
     drop(haproxy);
-    await_that("the load balancer is the root", WITHIN, || status()["root"]["finding"] == "load-balancer-down");
+    wait_until("the load balancer is the root", TIMEOUT, || status()["root"]["finding"] == "load-balancer-down");
     assert_eq!(status()["state"], "outage");
     let _haproxy = HaProxy::start(stage);
-    await_that("the outage is over", WITHIN, || daemon.found("load-balancer-down", "cleared"));
-    assert_eq!(daemon.intents(), 0);
+    wait_until("the outage is over", TIMEOUT, || daemon.has_finding_change("load-balancer-down", "cleared"));
+    assert_eq!(daemon.intent_count(), 0);
     assert!(daemon.terminate().success());
 }

@@ -1,4 +1,4 @@
-//! A machine is rebooted: by the call, and by a person's word through a playbook.
+//! Reboots a machine through the RPC, and through a playbook on an operator's request.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use defib::client::ProbeError;
 use defib::client::talos::TalosActionError;
 use defib_engine::action::RebootMode;
 use defib_engine::observation::UnknownCause;
-use defib_lab::Node;
-use defib_lab::fault::{Fault, Kind};
+use defib_lab::LabNode;
+use defib_lab::fault::{LabFault, LabFaultKind};
 
-use crate::figures::machine;
-use crate::support::{Stage, await_that};
-use crate::wire::{WITHIN, soon, talos};
+use crate::metrics::machine_metrics;
+use crate::support::{E2eContext, wait_until};
+use crate::wire::{TIMEOUT, deadline, talos_client};
 
-/// For a node to be back, on a busy machine.
-const BACK: Duration = Duration::from_secs(120);
+/// The time for a node to come back, on a busy machine.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A member that hangs is healed by nothing less, for Talos restarts no etcd. It replaces the shipped playbook of its
+/// Only a reboot repairs a hung member, because Talos does not restart etcd. Replaces the shipped playbook of the same
 /// name.
 const PLAYBOOK: &str = "\
 name: reboot-hung-etcd
@@ -30,86 +30,92 @@ on-failure: notify
 ";
 
 /// When each node booted, in seconds since 1970.
-fn booted(stage: &Stage) -> Vec<u64> {
+fn boot_times(stage: &E2eContext) -> Vec<u64> {
     stage.in_ops(async || {
-        let mut booted = Vec::new();
-        for node in Node::ALL {
-            booted.push(machine(stage, node).await.boot_time_s);
+        let mut times = Vec::new();
+        for node in LabNode::CONTROL_PLANES {
+            times.push(machine_metrics(stage, node).await.boot_time_s);
         }
-        booted
+        times
     })
 }
 
-/// The calls for a reboot that a node has taken, as (mode, role, answer).
-fn calls(stage: &Stage, node: Node) -> Vec<(String, String, String)> {
+/// The reboot calls that a node has received, as (mode, role, response).
+fn reboot_calls(stage: &E2eContext, node: LabNode) -> Vec<(String, String, String)> {
     let calls = stage.lab.call_log(node).unwrap().into_iter().filter(|call| call.rpc == "Reboot");
-    calls.map(|call| (call.argument, call.role, call.answer)).collect()
+    calls.map(|call| (call.argument, call.role, call.result)).collect()
 }
 
-pub(crate) fn by_the_call(stage: &Stage) {
-    let node = Node::Cp2;
-    let (before, earlier) = (booted(stage), calls(stage, node).len());
+pub(crate) fn via_rpc(stage: &E2eContext) {
+    let node = LabNode::Cp2;
+    let (before, earlier) = (boot_times(stage), reboot_calls(stage, node).len());
     stage.in_ops(async || {
-        let error = talos(stage, node, "reader").reboot(RebootMode::Default, soon(), WITHIN).await.unwrap_err();
+        let error =
+            talos_client(stage, node, "reader").reboot(RebootMode::Default, deadline(), TIMEOUT).await.unwrap_err();
         assert!(
             matches!(&error, TalosActionError::Refused(ProbeError::Unknown(UnknownCause::Unauthorized(_)))),
             "{error:?}"
         );
-        let actor = talos(stage, node, "lab").reboot(RebootMode::Powercycle, soon(), WITHIN).await.unwrap();
+        let actor = talos_client(stage, node, "lab").reboot(RebootMode::Powercycle, deadline(), TIMEOUT).await.unwrap();
         assert!(!actor.is_empty());
     });
-    let asked = calls(stage, node).split_off(earlier);
-    let told: Vec<_> = asked.iter().map(|(mode, role, _)| (mode.as_str(), role.as_str())).collect();
-    assert_eq!(told, [("DEFAULT", "os:reader"), ("POWERCYCLE", "os:operator")]);
-    assert!(asked[0].2.contains("not authorized") && asked[1].2 == "OK", "{asked:?}");
-    await_that("the machine has booted and its services run", BACK, || {
+    let received = reboot_calls(stage, node).split_off(earlier);
+    let modes_and_roles: Vec<_> = received.iter().map(|(mode, role, _)| (mode.as_str(), role.as_str())).collect();
+    assert_eq!(modes_and_roles, [("DEFAULT", "os:reader"), ("POWERCYCLE", "os:operator")]);
+    assert!(received[0].2.contains("not authorized") && received[1].2 == "OK", "{received:?}");
+    wait_until("the machine has booted and its services run", RECOVERY_TIMEOUT, || {
         stage.in_ops(async || {
-            let talos = talos(stage, node, "reader");
-            let (Ok(machine), Ok(services)) = (talos.machine_metrics(WITHIN).await, talos.services(WITHIN).await)
+            let talos = talos_client(stage, node, "reader");
+            let (Ok(machine), Ok(services)) = (talos.machine_metrics(TIMEOUT).await, talos.services(TIMEOUT).await)
             else {
                 return false;
             };
-            let run = |id| services.service(id).is_some_and(|service| service.is_running());
-            machine.boot_time_s > before[1] && ["cri", "etcd", "kubelet"].into_iter().all(run)
+            let is_running = |id| services.service(id).is_some_and(|service| service.is_running());
+            machine.boot_time_s > before[1] && ["cri", "etcd", "kubelet"].into_iter().all(is_running)
         })
     });
-    stage.healed();
-    let after = booted(stage);
+    stage.heal();
+    let after = boot_times(stage);
     assert_eq!((after[0], after[2]), (before[0], before[2]), "the others went on");
 }
 
-pub(crate) fn by_a_person(stage: &Stage) {
-    let node = Node::Cp3;
-    let folder = stage.lab.layout().run().join("e2e-playbooks");
-    std::fs::create_dir_all(&folder).unwrap();
-    std::fs::write(folder.join("reboot-hung-etcd.yaml"), PLAYBOOK).unwrap();
+pub(crate) fn via_operator_request(stage: &E2eContext) {
+    let node = LabNode::Cp3;
+    let dir = stage.lab.layout().run_dir().join("e2e-playbooks");
+    std::fs::create_dir_all(&dir).unwrap();
+    std::fs::write(dir.join("reboot-hung-etcd.yaml"), PLAYBOOK).unwrap();
     let listen = "listen: 127.0.0.1:9870\n";
-    let config = stage.config("reboot", &[(listen, &format!("{listen}playbooks: e2e-playbooks\n"))]);
-    let (before, taken) = (booted(stage), Node::ALL.map(|node| calls(stage, node).len()));
-    let changes = stage.changes();
+    let config = stage.write_config("reboot", &[(listen, &format!("{listen}playbooks: e2e-playbooks\n"))]);
+    let (before, calls_before) =
+        (boot_times(stage), LabNode::CONTROL_PLANES.map(|node| reboot_calls(stage, node).len()));
+    let changes = stage.mutating_call_count();
 
-    let fault: Kind = "hang-etcd".parse().unwrap();
-    let fault: Fault = fault.on(Some(node)).unwrap();
-    stage.lab.break_(fault).unwrap();
-    // One view alone takes no machine down, and machined looks at its etcd every 20 s.
-    await_that("the node's own Talos calls its etcd unhealthy", BACK, || {
-        let services = stage.in_ops(async || talos(stage, node, "reader").services(WITHIN).await);
+    let fault: LabFaultKind = "hang-etcd".parse().unwrap();
+    let fault: LabFault = fault.on_node(Some(node)).unwrap();
+    stage.lab.inject_fault(fault).unwrap();
+    // One source of evidence is not enough to take a machine down, and machined checks its etcd every 20 s.
+    wait_until("the node's own Talos calls its etcd unhealthy", RECOVERY_TIMEOUT, || {
+        let services = stage.in_ops(async || talos_client(stage, node, "reader").services(TIMEOUT).await);
         services.is_ok_and(|services| services.service("etcd").is_some_and(|etcd| etcd.healthy == Some(false)))
     });
-    // A guard holds for as long as any machine booted within five minutes: then this waits.
+    // A guard blocks while any machine has booted within five minutes; the command then waits.
     let line = "recover --playbook reboot-hung-etcd --node cp3 --yes --confirm cp3 --wait 6m --output json";
     let output = stage.run(&config, &line.split(' ').collect::<Vec<_>>());
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complained = String::from_utf8_lossy(&output.stderr);
-    let ended: serde_json::Value =
-        serde_json::from_str(&said).unwrap_or_else(|error| panic!("{error}: {said}{complained}"));
-    assert_eq!((output.status.code(), &ended["result"]), (Some(0), &"recovered".into()), "{ended:#}\n{complained}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let result: serde_json::Value =
+        serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+    assert_eq!((output.status.code(), &result["result"]), (Some(0), &"recovered".into()), "{result:#}\n{stderr}");
 
-    let after = booted(stage);
+    let after = boot_times(stage);
     assert_eq!((after[0], after[1]), (before[0], before[1]), "the others went on");
     assert!(after[2] > before[2], "{before:?} {after:?}");
-    let more: Vec<usize> = Node::ALL.iter().zip(taken).map(|(node, old)| calls(stage, *node).len() - old).collect();
-    assert_eq!(more, [0, 0, 1], "one machine was rebooted, once");
-    assert_eq!(calls(stage, node).last().unwrap().0, "POWERCYCLE");
-    assert_eq!(stage.changes(), changes + 1, "and nothing else was done");
+    let new_calls: Vec<usize> = LabNode::CONTROL_PLANES
+        .iter()
+        .zip(calls_before)
+        .map(|(node, old)| reboot_calls(stage, *node).len() - old)
+        .collect();
+    assert_eq!(new_calls, [0, 0, 1], "one machine was rebooted, once");
+    assert_eq!(reboot_calls(stage, node).last().unwrap().0, "POWERCYCLE");
+    assert_eq!(stage.mutating_call_count(), changes + 1, "and nothing else was done");
 }

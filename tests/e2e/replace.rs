@@ -1,135 +1,142 @@
-//! A real member of etcd whose store was changed behind its back joins anew, by a person's word; one that is only
-//! called corrupt is left alone.
+//! A real etcd member whose database was corrupted rejoins on an operator's request. A member that only has a false
+//! CORRUPT alarm is left alone.
 //!
-//! etcd compares its members' stores now and then, and raises the alarm itself; here the alarm is raised by hand, at
-//! once. The store is really changed, and really compared. That Talos's machined erases a machine and joins is the
-//! lab's, simulated.
+//! etcd periodically compares its members' databases and raises the alarm itself; here the test raises it immediately.
+//! The database is really modified and compared. Talos's machined wiping the machine and rejoining is simulated by the
+//! lab.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use defib_lab::fault::Fault;
-use defib_lab::{Node, Part};
+use defib_lab::fault::LabFault;
+use defib_lab::{LabComponent, LabNode};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, GetOptions};
 
-use crate::space::Store;
-use crate::support::{Config, Stage, await_that};
+use crate::space::EtcdTestClient;
+use crate::support::{E2eContext, TestConfig, wait_until};
 
-const NODE: Node = Node::Cp3;
+const NODE: LabNode = LabNode::Cp3;
 const KEY: &str = "defib/e2e/replaced";
 const VALUE: &[u8] = b"what every member of this etcd keeps";
 const CHANGED: &[u8] = b"what one member of this etcd changed";
-/// For a member to be back, on a busy machine.
-const BACK: Duration = Duration::from_secs(120);
+/// The time for a member to come back, on a busy machine.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A member by its name and id, and whether it is a learner.
-type Listed = (String, u64, bool);
+type ListedMember = (String, u64, bool);
 
-fn members(stage: &Stage) -> Vec<Listed> {
-    let mut members: Vec<Listed> = stage.in_ops(async || {
+fn members(stage: &E2eContext) -> Vec<ListedMember> {
+    let mut members: Vec<ListedMember> = stage.in_ops(async || {
         let list = |client: etcd_client::Client| async move { client.cluster_client().member_list().await };
-        let list = Store::of(stage, Node::Cp1).ask(list).await.unwrap();
+        let list = EtcdTestClient::new(stage, LabNode::Cp1).request(list).await.unwrap();
         list.members().iter().map(|member| (member.name().to_owned(), member.id(), member.is_learner())).collect()
     });
     members.sort();
     members
 }
 
-/// What this member's own store has.
-fn own_value(stage: &Stage, node: Node) -> Option<Vec<u8>> {
+/// Reads the test key from this member's local store.
+fn local_value(stage: &E2eContext, node: LabNode) -> Option<Vec<u8>> {
     stage.in_ops(async || {
         let options = || Some(GetOptions::new().with_serializable());
         let get = |client: etcd_client::Client| async move { client.kv_client().get(KEY, options()).await };
-        let answer = Store::of(stage, node).ask(get).await.ok()?;
-        answer.kvs().first().map(|kv| kv.value().to_vec())
+        let response = EtcdTestClient::new(stage, node).request(get).await.ok()?;
+        response.kvs().first().map(|kv| kv.value().to_vec())
     })
 }
 
-fn call_corrupt(stage: &Stage, id: u64) {
+fn raise_corrupt_alarm(stage: &E2eContext, id: u64) {
     stage.in_ops(async || {
         let raise = |client: etcd_client::Client| async move {
-            let mut of = AlarmOptions::new();
-            of.with_member(id);
-            client.maintenance_client().alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(of)).await
+            let mut options = AlarmOptions::new();
+            options.with_member(id);
+            client.maintenance_client().alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options)).await
         };
-        Store::of(stage, Node::Cp1).ask(raise).await.unwrap();
+        EtcdTestClient::new(stage, LabNode::Cp1).request(raise).await.unwrap();
     });
 }
 
-/// Where a text is in a member's database, wherever it is.
-fn places(database: &PathBuf, text: &[u8]) -> Vec<usize> {
+/// Returns every offset of `text` in a member's database file.
+fn find_offsets(database: &PathBuf, text: &[u8]) -> Vec<usize> {
     let bytes = std::fs::read(database).unwrap();
     let first = text[0];
-    let begins = bytes.iter().enumerate().filter(|(_, byte)| **byte == first).map(|(at, _)| at);
-    begins.filter(|at| bytes[*at..].starts_with(text)).collect()
+    let candidates = bytes.iter().enumerate().filter(|(_, byte)| **byte == first).map(|(offset, _)| offset);
+    candidates.filter(|offset| bytes[*offset..].starts_with(text)).collect()
 }
 
 /// Kills the member, and changes its database before it is started again.
-fn change_store(stage: &Stage) {
+fn corrupt_database(stage: &E2eContext) {
     use std::os::unix::fs::FileExt;
 
     let database = stage.lab.layout().node(NODE).join("etcd/member/snap/db");
-    // Until then a restart would write it again from the log.
-    await_that("the member's database has the value", BACK, || !places(&database, VALUE).is_empty());
-    stage.lab.break_(Fault::Kill(NODE, Part::Etcd)).unwrap();
+    // Until then a restart would rewrite the value from the WAL.
+    wait_until("the member's database has the value", RECOVERY_TIMEOUT, || !find_offsets(&database, VALUE).is_empty());
+    stage.lab.inject_fault(LabFault::Kill(NODE, LabComponent::Etcd)).unwrap();
     let file = std::fs::File::options().write(true).open(&database).unwrap();
-    let places = places(&database, VALUE);
-    places.iter().for_each(|at| file.write_all_at(CHANGED, *at as u64).unwrap());
+    let offsets = find_offsets(&database, VALUE);
+    offsets.iter().for_each(|offset| file.write_all_at(CHANGED, *offset as u64).unwrap());
     file.sync_all().unwrap();
-    await_that("the member serves what nobody wrote", BACK, || own_value(stage, NODE).as_deref() == Some(CHANGED));
+    wait_until("the member serves what nobody wrote", RECOVERY_TIMEOUT, || {
+        local_value(stage, NODE).as_deref() == Some(CHANGED)
+    });
 }
 
-pub(crate) fn joins_anew(stage: &Stage) {
+pub(crate) fn replaces_corrupt_member(stage: &E2eContext) {
     assert_eq!(VALUE.len(), CHANGED.len());
-    let config = |name| stage.config(name, &[("context: lab", "context: admin")]);
-    let erased =
+    let config = |name| stage.write_config(name, &[("context: lab", "context: admin")]);
+    let reset_calls =
         || stage.lab.call_log(NODE).unwrap().into_iter().filter(|call| call.rpc == "Reset").collect::<Vec<_>>();
-    let (before, earlier) = (members(stage), erased().len());
-    let (others, own): (Vec<Listed>, Vec<Listed>) = before.iter().cloned().partition(|(name, ..)| *name != NODE.name());
-    let [(_, id, false)] = own.as_slice() else { panic!("{before:?}") };
+    let (before, earlier) = (members(stage), reset_calls().len());
+    let (others, target): (Vec<ListedMember>, Vec<ListedMember>) =
+        before.iter().cloned().partition(|(name, ..)| *name != NODE.name());
+    let [(_, id, false)] = target.as_slice() else { panic!("{before:?}") };
     stage.in_ops(async || {
         let put = |client: etcd_client::Client| async move { client.kv_client().put(KEY, VALUE, None).await.map(drop) };
-        Store::of(stage, Node::Cp1).ask(put).await.unwrap();
+        EtcdTestClient::new(stage, LabNode::Cp1).request(put).await.unwrap();
     });
-    let recover = |config: &Config, more: &str| {
-        let line =
-            format!("recover --playbook replace-corrupt-member --node cp3 --waive-for --wait 6m --output json{more}");
+    let recover = |config: &TestConfig, extra_args: &str| {
+        let line = format!(
+            "recover --playbook replace-corrupt-member --node cp3 --waive-for --wait 6m --output json{extra_args}"
+        );
         let output = stage.run(config, &line.split(' ').collect::<Vec<_>>());
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        let complained = String::from_utf8_lossy(&output.stderr).into_owned();
-        let ended: serde_json::Value =
-            serde_json::from_str(&said).unwrap_or_else(|error| panic!("{error}: {said}{complained}"));
-        (output.status.code(), ended["result"].as_str().unwrap().to_owned(), format!("{ended:#}\n{complained}"))
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        let report: serde_json::Value =
+            serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+        (output.status.code(), report["result"].as_str().unwrap().to_owned(), format!("{report:#}\n{stderr}"))
     };
 
-    call_corrupt(stage, *id);
+    raise_corrupt_alarm(stage, *id);
     let first = config("replace-called");
-    let (code, result, told) = recover(&first, " --yes");
-    assert_eq!((code, result.as_str()), (Some(2), "declined"), "nobody typed the node's name: {told}");
-    let (code, result, told) = recover(&first, " --yes --confirm cp3");
-    assert_eq!((code, result.as_str()), (Some(1), "not-recovered"), "{told}");
-    assert!(told.contains("is like those of its peers") && told.contains("nothing was changed"), "{told}");
+    let (code, result, details) = recover(&first, " --yes");
+    assert_eq!((code, result.as_str()), (Some(2), "declined"), "nobody typed the node's name: {details}");
+    let (code, result, details) = recover(&first, " --yes --confirm cp3");
+    assert_eq!((code, result.as_str()), (Some(1), "not-recovered"), "{details}");
+    assert!(details.contains("is like those of its peers") && details.contains("nothing was changed"), "{details}");
     assert_eq!(
-        (members(stage), erased().len()),
+        (members(stage), reset_calls().len()),
         (before.clone(), earlier),
         "a member that is called corrupt and is not"
     );
 
-    change_store(stage);
-    // The first journal has its one run in six hours spent.
+    corrupt_database(stage);
+    // The first journal has used up its one run per six hours.
     let second = config("replace");
-    let (code, result, told) = recover(&second, " --yes --confirm cp3");
-    assert_eq!((code, result.as_str()), (Some(0), "recovered"), "{told}");
-    await_that("it votes", BACK, || members(stage).len() == 3 && members(stage).iter().all(|(.., learner)| !learner));
+    let (code, result, details) = recover(&second, " --yes --confirm cp3");
+    assert_eq!((code, result.as_str()), (Some(0), "recovered"), "{details}");
+    wait_until("it votes", RECOVERY_TIMEOUT, || {
+        members(stage).len() == 3 && members(stage).iter().all(|(.., learner)| !learner)
+    });
     let after = members(stage);
-    assert!(others.iter().all(|other| after.contains(other)), "{before:?} {after:?}");
-    assert!(after.iter().all(|(_, other, _)| other != id), "it is another member: {after:?}");
-    assert_eq!(own_value(stage, NODE).as_deref(), Some(VALUE), "with the others' data");
+    assert!(others.iter().all(|member| after.contains(member)), "{before:?} {after:?}");
+    assert!(after.iter().all(|(_, member_id, _)| member_id != id), "it is another member: {after:?}");
+    assert_eq!(local_value(stage, NODE).as_deref(), Some(VALUE), "with the others' data");
     let calls: Vec<_> =
-        erased().split_off(earlier).into_iter().map(|call| (call.argument, call.role, call.answer)).collect();
+        reset_calls().split_off(earlier).into_iter().map(|call| (call.argument, call.role, call.result)).collect();
     assert_eq!(calls, [("EPHEMERAL".to_owned(), "os:admin".to_owned(), "OK".to_owned())]);
     let evidence = std::fs::read_dir(second.journal.join("evidence")).unwrap().flatten().map(|entry| entry.path());
-    let snapshots: Vec<PathBuf> = evidence.filter(|path| path.extension().is_some_and(|end| end == "db")).collect();
+    let snapshots: Vec<PathBuf> =
+        evidence.filter(|path| path.extension().is_some_and(|extension| extension == "db")).collect();
     let [snapshot] = snapshots.as_slice() else { panic!("{snapshots:?}") };
-    assert!(!places(snapshot, VALUE).is_empty(), "the snapshot has it");
+    assert!(!find_offsets(snapshot, VALUE).is_empty(), "the snapshot has it");
 }

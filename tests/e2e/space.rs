@@ -1,5 +1,4 @@
-//! A real etcd whose database is full, by real writes up to its real quota: found, room is made, writes are taken
-//! again.
+//! Fills a real etcd up to its quota with real writes. defib detects it and reclaims space, and writes succeed again.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,56 +10,59 @@ use defib::client::credential_cache::CredentialCache;
 use defib::client::tls::PemCredentialLoader;
 use defib::config;
 use defib_engine::observation::ProbeFailure;
-use defib_lab::Node;
+use defib_lab::LabNode;
 use etcd_client::{Channel, Client, Error};
 use tonic::Status;
 
-use crate::support::{Stage, await_that};
+use crate::support::{E2eContext, wait_until};
 
-/// The lab's quota in writes of this many bytes, and as many again.
+/// `MAX_WRITES` writes of this size are twice the lab's quota.
 const VALUE_BYTES: usize = 1024 * 1024;
-const WRITES_MAX: usize = 256;
+const MAX_WRITES: usize = 256;
 const KEY: &str = "defib/e2e/fills";
-const WITHIN: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A client of one member, over the program's own connection.
-pub(crate) struct Store {
+/// A client for one member, over defib's own connection code.
+pub(crate) struct EtcdTestClient {
     credential: Arc<CredentialCache>,
-    held: CachedConnection,
+    connection: CachedConnection,
 }
 
-impl Store {
-    pub(crate) fn of(stage: &Stage, node: Node) -> Store {
+impl EtcdTestClient {
+    pub(crate) fn new(stage: &E2eContext, node: LabNode) -> EtcdTestClient {
         let config = config::load_config(&stage.lab.layout().config()).unwrap();
         let cluster = &config.clusters[0];
         let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd.as_ref().unwrap())));
-        let node = cluster.nodes.iter().find(|of| of.name == node.to_string()).unwrap();
-        Store { credential, held: CachedConnection::new(SocketAddr::new(node.address, cluster.ports.etcd)) }
+        let node = cluster.nodes.iter().find(|candidate| candidate.name == node.to_string()).unwrap();
+        EtcdTestClient {
+            credential,
+            connection: CachedConnection::new(SocketAddr::new(node.address, cluster.ports.etcd)),
+        }
     }
 
-    pub(crate) async fn ask<T, F: Future<Output = Result<T, Error>>>(
+    pub(crate) async fn request<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        question: impl Fn(Client) -> F,
+        operation: impl Fn(Client) -> F,
     ) -> Result<T, ProbeError> {
         let config = |until| self.credential.client_config(until);
-        let of_etcd = |error| match error {
+        let to_status = |error| match error {
             Error::GRpcStatus(status) => status,
             other => Status::internal(other.to_string()),
         };
-        let ask = async |channel| {
-            let client = Client::from_channel(Channel::Tonic(channel), None).await.map_err(of_etcd)?;
-            question(client).await.map_err(of_etcd)
+        let call = async |channel| {
+            let client = Client::from_channel(Channel::Tonic(channel), None).await.map_err(to_status)?;
+            operation(client).await.map_err(to_status)
         };
-        self.held.call(config, WITHIN, ask).await
+        self.connection.call(config, TIMEOUT, call).await
     }
 
     async fn put(&self, bytes: usize) -> Result<(), ProbeError> {
-        self.ask(|client| async move { client.kv_client().put(KEY, vec![7; bytes], None).await.map(drop) }).await
+        self.request(|client| async move { client.kv_client().put(KEY, vec![7; bytes], None).await.map(drop) }).await
     }
 
-    /// The members that tell of an alarm, and the size of the database.
+    /// Returns the number of members that report an alarm, and the database size.
     async fn alarms_and_size(&self) -> (usize, i64) {
-        self.ask(|client| async move {
+        self.request(|client| async move {
             let mut maintenance = client.maintenance_client();
             let (get, none) = (etcd_client::AlarmAction::Get, etcd_client::AlarmType::None);
             let alarms = maintenance.alarm(get, none, None).await?.alarms().len();
@@ -71,15 +73,17 @@ impl Store {
     }
 }
 
-pub(crate) fn is_reclaimed(stage: &Stage) {
-    let config = stage
-        .config("reclaim-space", &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [reclaim-space]")]);
-    let mut daemon = stage.daemon(&config);
-    await_that("the daemon watches", Duration::from_secs(30), || !daemon.records("start").is_empty());
+pub(crate) fn reclaims_space(stage: &E2eContext) {
+    let config = stage.write_config(
+        "reclaim-space",
+        &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [reclaim-space]")],
+    );
+    let mut daemon = stage.spawn_daemon(&config);
+    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.records("start").is_empty());
 
-    let full = stage.in_ops(async || {
-        let store = Store::of(stage, Node::Cp1);
-        for _ in 0..WRITES_MAX {
+    let full_size = stage.in_ops(async || {
+        let store = EtcdTestClient::new(stage, LabNode::Cp1);
+        for _ in 0..MAX_WRITES {
             if let Err(refused) = store.put(VALUE_BYTES).await {
                 assert!(matches!(&refused, ProbeError::Failed(ProbeFailure::Status { .. })), "{refused}");
                 assert!(refused.to_string().contains("space exceeded"), "{refused}");
@@ -88,27 +92,30 @@ pub(crate) fn is_reclaimed(stage: &Stage) {
                 return size;
             }
         }
-        panic!("{WRITES_MAX} writes of {VALUE_BYTES} bytes do not fill etcd")
+        panic!("{MAX_WRITES} writes of {VALUE_BYTES} bytes do not fill etcd")
     });
-    await_that("etcd-no-space is found", Duration::from_secs(60), || daemon.found("etcd-no-space", "raised"));
-    // A lab that has just been raised counts as machines that have just booted, for five minutes.
-    await_that("the run recovers it", Duration::from_secs(600), || {
+    wait_until("etcd-no-space is found", Duration::from_secs(60), || {
+        daemon.has_finding_change("etcd-no-space", "raised")
+    });
+    // For five minutes after the lab starts, its machines count as freshly booted.
+    wait_until("the run recovers it", Duration::from_secs(600), || {
         daemon.records("run").iter().any(|row| row.json["state"] == "recovered")
     });
 
     let (alarms, size) = stage.in_ops(async || {
-        let store = Store::of(stage, Node::Cp1);
+        let store = EtcdTestClient::new(stage, LabNode::Cp1);
         store.put(1).await.unwrap();
         store.alarms_and_size().await
     });
     assert_eq!(alarms, 0, "no member tells of an alarm, and a write is taken");
-    assert!(size < full / 2, "{size} of {full} bytes are left");
-    assert_eq!(daemon.intents(), 1);
+    assert!(size < full_size / 2, "{size} of {full_size} bytes are left");
+    assert_eq!(daemon.intent_count(), 1);
     let snapshots = std::fs::read_dir(config.journal.join("evidence")).unwrap().flatten();
-    let kept: Vec<_> = snapshots.filter(|file| file.path().extension().is_some_and(|end| end == "db")).collect();
-    assert!(kept.len() == 1 && kept[0].metadata().unwrap().len() > full as u64 / 2, "{kept:?}");
+    let db_files: Vec<_> =
+        snapshots.filter(|file| file.path().extension().is_some_and(|extension| extension == "db")).collect();
+    assert!(db_files.len() == 1 && db_files[0].metadata().unwrap().len() > full_size as u64 / 2, "{db_files:?}");
     assert!(daemon.terminate().success());
-    for file in kept {
+    for file in db_files {
         std::fs::remove_file(file.path()).unwrap();
     }
 }

@@ -1,5 +1,5 @@
-//! defib against a node made of Talos's own messages and Talos's own state server: what goes over the wire, and what a
-//! restart does that loses its caller, is Talos's and nobody's here.
+//! Tests defib against a node built from Talos's own messages and state server. The wire format, and the effect of a
+//! restart that loses its caller, come from Talos rather than from this project.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
@@ -12,35 +12,35 @@ use defib::client::talos::{ConfigFileCredential, TalosClient};
 use defib::config;
 use serde_json::json;
 
-use crate::judges::await_answers;
-use crate::support::{Config, Stage, await_that};
-use crate::wire::{WITHIN, restart_and_leave, soon, until_kubelet};
+use crate::reference_clients::await_talos_probes;
+use crate::support::{E2eContext, TestConfig, wait_until};
+use crate::wire::{TIMEOUT, await_kubelet_state, deadline, restart_and_disconnect};
 
-/// Its port on the ops host's loopback, for which the lab's certificates are good.
+/// The stand-in's port on the ops host's loopback address, for which the lab's certificates are valid.
 const PORT: u16 = 50_001;
-/// How long its kubelet takes to end.
-const STOPPING: Duration = Duration::from_secs(4);
+/// How long the stand-in's kubelet takes to stop.
+const STOP_DURATION: Duration = Duration::from_secs(4);
 
-/// Ends with its stdin, however the test ends.
-struct StandIn {
+/// Exits when its stdin closes, however the test ends.
+struct TalosStandIn {
     child: Child,
 }
 
-impl StandIn {
-    fn begin(stage: &Stage) -> Self {
+impl TalosStandIn {
+    fn start(stage: &E2eContext) -> Self {
         let layout = stage.lab.layout();
-        let mut command = stage.lab.command_in_ops(&layout.program("lab-talos")).unwrap();
+        let mut command = stage.lab.command_in_ops(&layout.binary("lab-talos")).unwrap();
         let mut child = command.arg("stand-in").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let described = json!({
+        let spec = json!({
             "credentials": layout.pki(),
             "name": "machined-cp1",
             "listen": format!("127.0.0.1:{PORT}"),
             "hostname": "cp1",
             "member": "00000000000000ff",
-            "stopping_ms": STOPPING.as_millis(),
+            "stopping_ms": STOP_DURATION.as_millis(),
         });
-        writeln!(child.stdin.as_mut().unwrap(), "{described}").unwrap();
-        // It says so when it serves.
+        writeln!(child.stdin.as_mut().unwrap(), "{spec}").unwrap();
+        // The stand-in prints a line once it serves.
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         assert_eq!(line.trim_end(), "{}");
@@ -48,16 +48,16 @@ impl StandIn {
     }
 }
 
-impl Drop for StandIn {
+impl Drop for TalosStandIn {
     fn drop(&mut self) {
         drop(self.child.stdin.take());
         let _ = self.child.wait();
     }
 }
 
-fn config(stage: &Stage) -> Config {
+fn write_config(stage: &E2eContext) -> TestConfig {
     let layout = stage.lab.layout();
-    let (file, journal) = (layout.run().join("e2e-stand-in.yaml"), layout.run().join("e2e-stand-in"));
+    let (file, journal) = (layout.run_dir().join("e2e-stand-in.yaml"), layout.run_dir().join("e2e-stand-in"));
     let _ = std::fs::remove_dir_all(&journal);
     let _ = std::fs::remove_file(journal.with_extension("mark"));
     // Only Talos is there: the other ports are closed.
@@ -67,15 +67,15 @@ fn config(stage: &Stage) -> Config {
          talos: {{ talosconfig: talosconfig, context: lab }}\n"
     );
     std::fs::write(&file, text).unwrap();
-    Config { file, journal }
+    TestConfig { file, journal }
 }
 
-pub(crate) fn is_read_and_restarted(stage: &Stage) {
-    let _stand_in = StandIn::begin(stage);
-    let config = config(stage);
-    await_answers(stage, &config);
+pub(crate) fn is_read_and_restarted(stage: &E2eContext) {
+    let _stand_in = TalosStandIn::start(stage);
+    let config = write_config(stage);
+    await_talos_probes(stage, &config);
 
-    let daemon = stage.daemon(&config);
+    let daemon = stage.spawn_daemon(&config);
     let source =
         config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some("lab".to_owned()) };
     let talos = || {
@@ -83,20 +83,20 @@ pub(crate) fn is_read_and_restarted(stage: &Stage) {
         TalosClient::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))
     };
     stage.in_ops(async || {
-        let said = talos().restart_service("kubelet", soon(), WITHIN).await.unwrap();
-        assert_eq!(said, "Service \"kubelet\" restarted");
+        let response = talos().restart_service("kubelet", deadline(), TIMEOUT).await.unwrap();
+        assert_eq!(response, "Service \"kubelet\" restarted");
     });
-    // Its caller goes away while the kubelet ends, with the program that was waiting: Talos starts it no more.
+    // The caller disconnects while the kubelet stops, so Talos does not start it again.
     stage.in_ops(async || {
-        restart_and_leave(&talos(), &talos()).await;
+        restart_and_disconnect(&talos(), &talos()).await;
     });
-    // A start that comes before it has ended changes nothing.
-    stage.in_ops(async || until_kubelet(&talos(), "Finished").await);
-    await_that("a kubelet that was left stopped is found", Duration::from_secs(60), || {
+    // A start request before the kubelet has exited has no effect.
+    stage.in_ops(async || await_kubelet_state(&talos(), "Finished").await);
+    wait_until("a kubelet that was left stopped is found", Duration::from_secs(60), || {
         daemon.last_change("kubelet-down", "cp1") == "raised"
     });
-    stage.in_ops(async || talos().start_service("kubelet", soon(), WITHIN).await.unwrap());
-    await_that("it is seen that the kubelet runs again", Duration::from_secs(60), || {
+    stage.in_ops(async || talos().start_service("kubelet", deadline(), TIMEOUT).await.unwrap());
+    wait_until("it is seen that the kubelet runs again", Duration::from_secs(60), || {
         daemon.last_change("kubelet-down", "cp1") == "cleared"
     });
 }

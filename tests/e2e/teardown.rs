@@ -4,31 +4,31 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use defib_lab::layout::NAMED;
+use defib_lab::layout::LAB_NAME_VAR;
 
-use crate::support::{Stage, await_that};
+use crate::support::{E2eContext, wait_until};
 
-/// On a lab of its own, beside the one that is up.
-pub(crate) fn killed_up(_: &Stage) {
+/// Uses its own lab, beside the one that is up.
+pub(crate) fn cleans_up_after_killed_up(_: &E2eContext) {
     const LAB: &str = "killed";
-    let lab = |what: &str| {
-        let mut command = Command::new(defib_lab::program().unwrap());
-        command.arg(what).env(NAMED, LAB).stdout(Stdio::null()).stderr(Stdio::null());
+    let lab = |subcommand: &str| {
+        let mut command = Command::new(defib_lab::find_lab_binary().unwrap());
+        command.arg(subcommand).env(LAB_NAME_VAR, LAB).stdout(Stdio::null()).stderr(Stdio::null());
         command
     };
     let mut up = lab("up").spawn().unwrap();
     let kubelet = Path::new("/run/defib-lab-killed").join("cp1/kubelet.log");
-    await_that("a kubelet runs", Duration::from_secs(60), || kubelet.exists());
+    wait_until("a kubelet runs", Duration::from_secs(60), || kubelet.exists());
     up.kill().unwrap();
     up.wait().unwrap();
-    assert_ne!(remains(LAB), Vec::<String>::new(), "there was something to clear away");
+    assert_ne!(leftovers(LAB), Vec::<String>::new(), "there was something to clear away");
 
     assert!(lab("down").status().unwrap().success());
-    assert_eq!(remains(LAB), Vec::<String>::new(), "after `down` of what was killed");
+    assert_eq!(leftovers(LAB), Vec::<String>::new(), "after `down` of what was killed");
 }
 
-/// Files, mounts, cgroups, namespaces and processes of the lab that `DEFIB_LAB` names so.
-pub(crate) fn remains(name: &str) -> Vec<String> {
+/// Lists the files, mounts, cgroups, namespaces and processes of the lab with this `DEFIB_LAB` name.
+pub(crate) fn leftovers(name: &str) -> Vec<String> {
     let lab = if name.is_empty() { "defib-lab".to_owned() } else { format!("defib-lab-{name}") };
     let run = format!("/run/{lab}/");
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();

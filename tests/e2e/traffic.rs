@@ -1,53 +1,53 @@
-//! Traffic as `kubectl` and controllers make it, through the lifeline and beside it: the same answers, every event, and
-//! nothing breaks.
+//! Sends traffic like that of `kubectl` and controllers, through the API fallback and directly. Both give the same
+//! responses and every event, and no connection breaks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_lab::Node;
-use defib_lab::layout::LIFELINE;
-use defib_lab::traffic::{CONNECTIONS, Crowd, Stock};
+use defib_lab::LabNode;
+use defib_lab::layout::API_FALLBACK_ADDRESS;
+use defib_lab::traffic::{CONNECTIONS, ClientPool, TrafficFixture};
 
 use crate::daemon::fetch;
-use crate::support::{Stage, await_that};
+use crate::support::{E2eContext, wait_until};
 
-/// For the daemon to know who is ready.
-const WITHIN: Duration = Duration::from_secs(60);
-/// Passes each way.
+/// The time for the daemon to learn which API servers are ready.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of passes per route.
 const PASSES: usize = 2;
 
-pub(crate) fn through_the_lifeline(stage: &Stage) {
-    let config = stage.config("traffic", &[]);
-    let mut daemon = stage.daemon(&config);
-    await_that("the daemon knows that all is well", WITHIN, || {
+pub(crate) fn through_api_fallback(stage: &E2eContext) {
+    let config = stage.write_config("traffic", &[]);
+    let mut daemon = stage.spawn_daemon(&config);
+    wait_until("the daemon knows that all is well", TIMEOUT, || {
         stage.run(&config, &["status"]).status.code() == Some(0)
     });
     stage.in_ops(async || {
-        let stock = Stock::lay_in(stage.lab.layout(), Node::Cp1.api()).await.unwrap();
-        let mut crowds = Vec::new();
-        for address in [SocketAddr::from(LIFELINE), Node::Cp1.api()] {
-            crowds.push(Crowd::connect(&stock, address).await.unwrap());
+        let fixtures = TrafficFixture::create(stage.lab.layout(), LabNode::Cp1.api_address()).await.unwrap();
+        let mut client_groups = Vec::new();
+        for address in [SocketAddr::from(API_FALLBACK_ADDRESS), LabNode::Cp1.api_address()] {
+            client_groups.push(ClientPool::connect(&fixtures, address).await.unwrap());
         }
         let (_, metrics) = fetch("http://127.0.0.1:9870/metrics").await.unwrap();
         let open = metrics.lines().find(|line| line.starts_with("defib_lifeline_connections{")).unwrap();
         assert!(open.ends_with(&format!(" {CONNECTIONS}")), "{open}");
 
         for pass in 0..PASSES {
-            for (way, crowd) in crowds.iter_mut().enumerate() {
-                // The event comes while the lists fill the way.
-                let ring = 2 * pass + way + 1;
-                let (rung, listed) = tokio::join!(stock.ring(ring), crowd.list(&stock));
-                rung.unwrap();
-                let passed = listed.unwrap();
-                assert_eq!((passed.answers, passed.wrong), (CONNECTIONS, 0), "{passed:?}");
-                assert!(passed.bytes > 200_000_000, "{passed:?}");
+            for (route, clients) in client_groups.iter_mut().enumerate() {
+                // The event is sent while the list responses saturate the route.
+                let event_number = 2 * pass + route + 1;
+                let (emitted, listed) = tokio::join!(fixtures.mark(event_number), clients.list(&fixtures));
+                emitted.unwrap();
+                let stats = listed.unwrap();
+                assert_eq!((stats.responses, stats.wrong), (CONNECTIONS, 0), "{stats:?}");
+                assert!(stats.bytes > 200_000_000, "{stats:?}");
             }
         }
-        for crowd in &crowds {
-            crowd.hear(2 * PASSES).await.unwrap();
-            assert_eq!(crowd.broken(), 0);
+        for clients in &client_groups {
+            clients.wait_for_marker(2 * PASSES).await.unwrap();
+            assert_eq!(clients.broken_watches(), 0);
         }
-        stock.sweep().await.unwrap();
+        fixtures.delete_all().await.unwrap();
     });
     assert!(daemon.terminate().success());
 }

@@ -1,4 +1,4 @@
-//! The Talos client against the lab's machineds, which stand in front of real parts.
+//! Tests the Talos client against the lab's machineds, which manage real components.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use defib_engine::observation::{
     CONTROLLER_MANAGER, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
 };
 use defib_lab::layout::TALOS_PORT;
-use defib_lab::{Fault, Node, Part};
+use defib_lab::{LabComponent, LabFault, LabNode};
 use nix::sys::signal::Signal;
 
-use crate::support::{Stage, await_that};
+use crate::support::{E2eContext, wait_until};
 
-pub(crate) const WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) fn soon() -> tokio::time::Instant {
-    tokio::time::Instant::now() + WITHIN
+pub(crate) fn deadline() -> tokio::time::Instant {
+    tokio::time::Instant::now() + TIMEOUT
 }
 
-pub(crate) fn talos(stage: &Stage, node: Node, context: &str) -> TalosClient {
+pub(crate) fn talos_client(stage: &E2eContext, node: LabNode, context: &str) -> TalosClient {
     let source =
         config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some(context.to_owned()) };
     TalosClient::new(
@@ -35,42 +35,47 @@ pub(crate) fn talos(stage: &Stage, node: Node, context: &str) -> TalosClient {
     )
 }
 
-pub(crate) fn reads(stage: &Stage) {
+pub(crate) fn reads_node_state(stage: &E2eContext) {
     stage.in_ops(async || {
-        let talos = talos(stage, Node::Cp1, "reader");
-        let services = talos.services(WITHIN).await.unwrap();
+        let talos = talos_client(stage, LabNode::Cp1, "reader");
+        let services = talos.services(TIMEOUT).await.unwrap();
         assert!(services.version.starts_with('v'), "{services:?}");
         for id in ["apid", "containerd", "cri", "etcd", "kubelet"] {
             assert!(services.service(id).is_some_and(|service| service.is_running()), "{id}: {services:?}");
         }
-        let containers = talos.containers(WITHIN).await.unwrap();
-        let apiserver = containers.iter().find(|one| one.name == "kube-apiserver" && one.running).unwrap();
+        let containers = talos.containers(TIMEOUT).await.unwrap();
+        let apiserver =
+            containers.iter().find(|container| container.name == "kube-apiserver" && container.running).unwrap();
         assert_eq!(apiserver.pod, "kube-system/kube-apiserver-cp1");
         assert!(!apiserver.pod_uid.is_empty() && apiserver.id.len() == 64, "{apiserver:?}");
-        let etcd = talos.etcd_status(WITHIN).await.unwrap();
+        let etcd = talos.etcd_status(TIMEOUT).await.unwrap();
         assert!(etcd.leader != 0 && etcd.member_id != 0 && etcd.index >= etcd.applied_index, "{etcd:?}");
     });
 }
 
-pub(crate) fn reader_may_not_restart(stage: &Stage) {
-    let before = stage.changes();
+pub(crate) fn reader_may_not_restart(stage: &E2eContext) {
+    let before = stage.mutating_call_count();
     stage.in_ops(async || {
-        let error = talos(stage, Node::Cp1, "reader").restart_service("kubelet", soon(), WITHIN).await.unwrap_err();
+        let error = talos_client(stage, LabNode::Cp1, "reader")
+            .restart_service("kubelet", deadline(), TIMEOUT)
+            .await
+            .unwrap_err();
         assert!(
             matches!(&error, TalosActionError::Refused(ProbeError::Unknown(UnknownCause::Unauthorized(_)))),
             "{error:?}"
         );
     });
-    let calls = stage.lab.call_log(Node::Cp1).unwrap();
+    let calls = stage.lab.call_log(LabNode::Cp1).unwrap();
     let denied = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
-    assert!(denied.answer.contains("not authorized") && denied.role == "os:reader", "{denied:?}");
-    assert!(stage.changes() <= before + 1);
+    assert!(denied.result.contains("not authorized") && denied.role == "os:reader", "{denied:?}");
+    assert!(stage.mutating_call_count() <= before + 1);
 }
 
-pub(crate) fn etcd_is_not_restarted(stage: &Stage) {
+pub(crate) fn etcd_is_not_restarted(stage: &E2eContext) {
     stage.in_ops(async || {
-        let error = talos(stage, Node::Cp1, "lab").restart_service("etcd", soon(), WITHIN).await.unwrap_err();
-        // Talos says it with the code Unknown, as a restart that failed half-way: only the text proves that nothing was
+        let error =
+            talos_client(stage, LabNode::Cp1, "lab").restart_service("etcd", deadline(), TIMEOUT).await.unwrap_err();
+        // Talos returns the code Unknown, as for a restart that failed halfway. Only the text proves that nothing was
         // done.
         let TalosActionError::Refused(ProbeError::Failed(ProbeFailure::Status { detail, .. })) = &error else {
             panic!("{error:?}");
@@ -79,9 +84,9 @@ pub(crate) fn etcd_is_not_restarted(stage: &Stage) {
     });
 }
 
-pub(crate) fn stranger(stage: &Stage) {
-    let before = stage.lab.call_log(Node::Cp1).unwrap().len();
-    // A client certificate of another authority: Kubernetes' own, which Talos does not know.
+pub(crate) fn rejects_foreign_certificate(stage: &E2eContext) {
+    let before = stage.lab.call_log(LabNode::Cp1).unwrap().len();
+    // A client certificate from another CA: the Kubernetes CA, which Talos does not trust.
     let layout = stage.lab.layout();
     let pem = |path: std::path::PathBuf| std::fs::read(path).unwrap();
     let encode = |bytes: Vec<u8>| {
@@ -94,13 +99,13 @@ pub(crate) fn stranger(stage: &Stage) {
         encode(pem(layout.certificate("defib-kubernetes"))),
         encode(pem(layout.key("defib-kubernetes"))),
     );
-    let file = layout.run().join("e2e-stranger-talosconfig");
+    let file = layout.run_dir().join("e2e-stranger-talosconfig");
     std::fs::write(&file, text).unwrap();
     stage.in_ops(async || {
         let source = config::TalosCredential { talosconfig: file, context: None };
-        let address = SocketAddr::from((Node::Cp1.address(), TALOS_PORT));
+        let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
         let error = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address)
-            .services(WITHIN)
+            .services(TIMEOUT)
             .await
             .unwrap_err();
         // The alert may be overtaken by the reset of the connection that it ends.
@@ -111,50 +116,50 @@ pub(crate) fn stranger(stage: &Stage) {
         );
         assert!(refused, "{error:?}");
     });
-    assert_eq!(stage.lab.call_log(Node::Cp1).unwrap().len(), before, "no call came through");
+    assert_eq!(stage.lab.call_log(LabNode::Cp1).unwrap().len(), before, "no call came through");
 }
 
-pub(crate) fn kubelet_log(stage: &Stage) {
+pub(crate) fn kubelet_log(stage: &E2eContext) {
     stage.in_ops(async || {
-        let talos = talos(stage, Node::Cp1, "reader");
-        let log = talos.kubelet_log(5, WITHIN).await.unwrap();
+        let talos = talos_client(stage, LabNode::Cp1, "reader");
+        let log = talos.kubelet_log(5, TIMEOUT).await.unwrap();
         assert!((1..=5).contains(&log.lines().count()), "{log}");
-        let longer = talos.kubelet_log(400, WITHIN).await.unwrap();
+        let longer = talos.kubelet_log(400, TIMEOUT).await.unwrap();
         assert!(longer.lines().count() <= 400 && longer.len() > log.len());
         assert!(longer.lines().any(|line| line.starts_with("{\"ts\":")), "Talos's kubelet writes JSON: {log}");
     });
 }
 
-/// What Talos says of a node's kubelet.
-async fn kubelet(talos: &TalosClient) -> String {
-    let services = talos.services(WITHIN).await.unwrap();
+/// Returns the kubelet's service state as Talos reports it.
+async fn kubelet_state(talos: &TalosClient) -> String {
+    let services = talos.services(TIMEOUT).await.unwrap();
     services.service("kubelet").unwrap().state.clone()
 }
 
-/// Waits until Talos says this of the kubelet.
-pub(crate) async fn until_kubelet(talos: &TalosClient, state: &str) {
-    let since = std::time::Instant::now();
+/// Waits until Talos reports this state for the kubelet.
+pub(crate) async fn await_kubelet_state(talos: &TalosClient, state: &str) {
+    let started = std::time::Instant::now();
     loop {
-        let current = kubelet(talos).await;
+        let current = kubelet_state(talos).await;
         if current == state {
             return;
         }
-        assert!(since.elapsed() < Duration::from_secs(60), "the kubelet is {current}, and does not become {state}");
+        assert!(started.elapsed() < Duration::from_secs(60), "the kubelet is {current}, and does not become {state}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Asks for a restart of the kubelet, and goes away as soon as another sees that Talos has begun it.
-pub(crate) async fn restart_and_leave(caller: &TalosClient, watcher: &TalosClient) {
+/// Requests a kubelet restart, and disconnects as soon as `watcher` sees that Talos has begun it.
+pub(crate) async fn restart_and_disconnect(caller: &TalosClient, watcher: &TalosClient) {
     tokio::select! {
-        told = caller.restart_service("kubelet", soon(), Duration::from_secs(60)) => panic!("its caller heard the end: {told:?}"),
-        () = until_kubelet(watcher, "Stopping") => {}
+        result = caller.restart_service("kubelet", deadline(), Duration::from_secs(60)) => panic!("its caller heard the end: {result:?}"),
+        () = await_kubelet_state(watcher, "Stopping") => {}
     }
 }
 
 /// How many calls of `ServiceRestart` a node has logged. Real and simulated Talos log a call when it has ended.
-fn ended_restarts(stage: &Stage, node: Node) -> usize {
-    let is_real_talos = stage.lab.layout().program("machined").exists();
+fn finished_restart_count(stage: &E2eContext, node: LabNode) -> usize {
+    let is_real_talos = stage.lab.layout().binary("machined").exists();
     if is_real_talos {
         let log = stage.lab.talosctl(node, &["logs", "machined"]).unwrap();
         log.lines().filter(|line| line.contains("/ServiceRestart] ") && line.contains(" unary ")).count()
@@ -163,103 +168,111 @@ fn ended_restarts(stage: &Stage, node: Node) -> usize {
     }
 }
 
-/// Leaves a node's kubelet stopped, by a restart whose caller goes away.
-pub(crate) fn leave_kubelet_stopped(stage: &Stage, node: Node) {
+/// Leaves a node's kubelet stopped, through a restart whose caller disconnects.
+pub(crate) fn leave_kubelet_stopped(stage: &E2eContext, node: LabNode) {
     // A stopped kubelet exits only by SIGKILL, after 10 s, which leaves the caller time to disconnect. A frozen cgroup
     // would not do: runc 1.1 thaws it when it sends SIGTERM.
-    let restarts_before = ended_restarts(stage, node);
-    stage.lab.signal(node, Part::Kubelet, Signal::SIGSTOP).unwrap();
+    let restarts_before = finished_restart_count(stage, node);
+    stage.lab.signal(node, LabComponent::Kubelet, Signal::SIGSTOP).unwrap();
     stage.in_ops(async || {
-        restart_and_leave(&talos(stage, node, "lab"), &talos(stage, node, "lab")).await;
+        restart_and_disconnect(&talos_client(stage, node, "lab"), &talos_client(stage, node, "lab")).await;
         // Every connection ends with this runtime, as with a process that dies.
     });
     // If the kubelet exits before Talos notices that its caller is gone, Talos starts the kubelet again.
-    await_that("Talos has cancelled the restart", Duration::from_secs(60), || {
-        ended_restarts(stage, node) > restarts_before
+    wait_until("Talos has cancelled the restart", Duration::from_secs(60), || {
+        finished_restart_count(stage, node) > restarts_before
     });
-    if let Err(error) = stage.lab.signal(node, Part::Kubelet, Signal::SIGCONT) {
-        assert!(!stage.lab.runs(node, Part::Kubelet), "{error}");
+    if let Err(error) = stage.lab.signal(node, LabComponent::Kubelet, Signal::SIGCONT) {
+        assert!(!stage.lab.is_running(node, LabComponent::Kubelet), "{error}");
     }
-    stage.in_ops(async || until_kubelet(&talos(stage, node, "lab"), "Finished").await);
+    stage.in_ops(async || await_kubelet_state(&talos_client(stage, node, "lab"), "Finished").await);
 }
 
-/// Talos stops a service for as long as its caller waits, and starts it for nobody.
-pub(crate) fn restart_without_its_caller(stage: &Stage) {
-    leave_kubelet_stopped(stage, Node::Cp2);
+/// Talos starts a stopped service again only if the caller of the restart is still connected.
+pub(crate) fn restart_without_its_caller(stage: &E2eContext) {
+    leave_kubelet_stopped(stage, LabNode::Cp2);
     stage.in_ops(async || {
-        let talos = talos(stage, Node::Cp2, "lab");
+        let talos = talos_client(stage, LabNode::Cp2, "lab");
         tokio::time::sleep(Duration::from_secs(7)).await;
         assert_eq!(
-            kubelet(&talos).await,
+            kubelet_state(&talos).await,
             "Finished",
             "Talos starts again what ends by itself, after 5 s, and not this"
         );
-        talos.start_service("kubelet", soon(), WITHIN).await.unwrap();
-        until_kubelet(&talos, "Running").await;
+        talos.start_service("kubelet", deadline(), TIMEOUT).await.unwrap();
+        await_kubelet_state(&talos, "Running").await;
     });
-    let calls = stage.lab.call_log(Node::Cp2).unwrap();
-    let cut = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
-    assert!(cut.answer.starts_with("Cancelled"), "{cut:?}");
+    let calls = stage.lab.call_log(LabNode::Cp2).unwrap();
+    let cancelled = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
+    assert!(cancelled.result.starts_with("Cancelled"), "{cancelled:?}");
 }
 
-/// Asked through Talos, an etcd that stands still says nothing, and one without a leader says so after Talos's own
-/// retries.
-pub(crate) fn etcd_through_talos(stage: &Stage) {
-    let within = Duration::from_secs(5);
+/// Queried through Talos, a hung etcd times out, and one without a leader reports that after Talos's own retries.
+pub(crate) fn etcd_through_talos(stage: &E2eContext) {
+    let timeout = Duration::from_secs(5);
     stage.in_ops(async || {
-        let members = talos(stage, Node::Cp1, "reader").etcd_members(within).await.unwrap();
+        let members = talos_client(stage, LabNode::Cp1, "reader").etcd_members(timeout).await.unwrap();
         assert_eq!(members.members.len(), 3);
     });
-    let hung = [Node::Cp2, Node::Cp3].map(|node| Fault::Hang(node, Some(Part::Etcd)));
+    let hung = [LabNode::Cp2, LabNode::Cp3].map(|node| LabFault::Hang(node, Some(LabComponent::Etcd)));
     for fault in hung {
-        stage.lab.break_(fault).unwrap();
+        stage.lab.inject_fault(fault).unwrap();
     }
     stage.in_ops(async || {
-        let silent = ProbeError::Failed(ProbeFailure::Timeout(Phase::Response));
-        let of_hung = talos(stage, Node::Cp2, "reader");
-        assert_eq!(of_hung.etcd_status(Duration::from_secs(2)).await, Err(silent.clone()));
-        assert_eq!(of_hung.etcd_members(Duration::from_secs(2)).await, Err(silent));
-        // It takes an election timeout until the one that is left knows that it follows nobody.
-        let left = talos(stage, Node::Cp1, "reader");
-        let since = std::time::Instant::now();
+        let timed_out = ProbeError::Failed(ProbeFailure::Timeout(Phase::Response));
+        let hung_node = talos_client(stage, LabNode::Cp2, "reader");
+        assert_eq!(hung_node.etcd_status(Duration::from_secs(2)).await, Err(timed_out.clone()));
+        assert_eq!(hung_node.etcd_members(Duration::from_secs(2)).await, Err(timed_out));
+        // The remaining member needs an election timeout to notice that it has no leader.
+        let survivor = talos_client(stage, LabNode::Cp1, "reader");
+        let started = std::time::Instant::now();
         loop {
-            let error = left.etcd_members(within).await.unwrap_err();
+            let error = survivor.etcd_members(timeout).await.unwrap_err();
             if matches!(&error, ProbeError::Failed(ProbeFailure::Status { code: 2, detail }) if detail == "etcdserver: no leader") {
                 break;
             }
-            assert!(since.elapsed() < Duration::from_secs(60), "{error:?}");
+            assert!(started.elapsed() < Duration::from_secs(60), "{error:?}");
         }
-        assert_eq!(left.etcd_status(within).await.unwrap().leader, 0);
+        assert_eq!(survivor.etcd_status(timeout).await.unwrap().leader, 0);
     });
     for fault in hung {
-        stage.lab.mend(fault).unwrap();
+        stage.lab.remove_fault(fault).unwrap();
     }
 }
 
-/// No probe but Talos's shows a controller manager that ends. Its watch has defib ask before the last answer is old.
-pub(crate) fn a_watch_reports_a_dead_container(stage: &Stage) {
+/// Only the Talos probe shows that a controller manager has exited. Its watch makes defib probe again before the last
+/// result is stale.
+pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
     stage.in_ops(async || {
         let clusters = config::load_config(&stage.lab.layout().config()).unwrap().clusters;
         let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
-        let ((_wish, wishes), (out, mut events)) = (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(64));
-        tokio::spawn(scheduler::run(observer, wishes, out));
-        let seen = async {
+        let ((_sender, requests), (out, mut events)) = (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(64));
+        tokio::spawn(scheduler::run(observer, requests, out));
+        let detection = async {
             let mut killed = None;
             while let Some(event) = events.recv().await {
-                let EngineEvent::Observed(seen) = event else { continue };
-                let ProbeOutcome::Healthy(ProbeData::TalosContainers(all)) = &seen.outcome else { continue };
-                let runs = all.iter().find(|one| one.name == CONTROLLER_MANAGER && one.running).cloned();
+                let EngineEvent::Observed(observation) = event else { continue };
+                let ProbeOutcome::Healthy(ProbeData::TalosContainers(containers)) = &observation.outcome else {
+                    continue;
+                };
+                let running = containers
+                    .iter()
+                    .find(|container| container.name == CONTROLLER_MANAGER && container.running)
+                    .cloned();
                 match &killed {
-                    None if seen.path == ProbePath::Watch => {
-                        let node = seen.target.node().unwrap().parse().unwrap();
-                        stage.lab.break_(Fault::Kill(node, Part::KubeControllerManager)).unwrap();
-                        killed = Some((seen, runs));
+                    None if observation.path == ProbePath::Watch => {
+                        let node = observation.target.node().unwrap().parse().unwrap();
+                        stage.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeControllerManager)).unwrap();
+                        killed = Some((observation, running));
                     }
-                    Some((before, ran)) if before.target == seen.target && *ran != runs => {
-                        println!("a dead container was seen after {:?}", seen.finished_at.since(before.finished_at));
+                    Some((before, previous)) if before.target == observation.target && *previous != running => {
+                        println!(
+                            "a dead container was seen after {:?}",
+                            observation.finished_at.since(before.finished_at)
+                        );
                         return assert!(
-                            Some(seen.sent_at.since(before.sent_at)) < seen.kind.watch_validity(),
-                            "{seen:?}"
+                            Some(observation.sent_at.since(before.sent_at)) < observation.kind.watch_validity(),
+                            "{observation:?}"
                         );
                     }
                     _ => {}
@@ -267,6 +280,8 @@ pub(crate) fn a_watch_reports_a_dead_container(stage: &Stage) {
             }
             panic!("the observer ended");
         };
-        tokio::time::timeout(Duration::from_secs(240), seen).await.expect("an answer is repeated, and then changes");
+        tokio::time::timeout(Duration::from_secs(240), detection)
+            .await
+            .expect("an answer is repeated, and then changes");
     });
 }

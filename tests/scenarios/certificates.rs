@@ -1,26 +1,27 @@
-//! Until when the certificates are valid that a node's servers show.
+//! Expiry times of the certificates that a node's servers present.
 
 use std::time::Duration;
 
 use defib_engine::observation::{ServerCertificate, TlsServer};
 use defib_engine::time::{MonotonicTime, UnixMs};
 
-use super::world::{WALL_START_MS, YEAR, duration, wall};
+use super::world::{WALL_START_MS, YEAR, parse_duration, wall_clock};
 
-const ALL: [TlsServer; 4] = [TlsServer::Apiserver, TlsServer::Etcd, TlsServer::EtcdPeers, TlsServer::Talos];
+const SERVERS: [TlsServer; 4] = [TlsServer::Apiserver, TlsServer::Etcd, TlsServer::EtcdPeers, TlsServer::Talos];
 
 /// The lifetime of the certificate of Talos's API.
-const DAY: Duration = Duration::from_secs(24 * 3_600);
+const TALOS_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
-/// Those that are not renewed in time. Talos renews its own after half of its lifetime, the others last for a year.
+/// The certificates that are not renewed in time. Talos renews its own after half of its lifetime, and the others last
+/// for a year.
 #[derive(Clone, Default)]
-pub(crate) struct Certificates(Vec<(TlsServer, UnixMs)>);
+pub(crate) struct SimCertificates(Vec<(TlsServer, UnixMs)>);
 
-impl Certificates {
-    /// `etcd: certificate ends in 3d`. Whether the clause speaks of a certificate.
-    pub(crate) fn set(&mut self, part: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
-        let Some((whose, time)) = clause.split_once("certificate ends in ") else { return Ok(false) };
-        let server = match (part, whose) {
+impl SimCertificates {
+    /// Applies a clause such as `etcd: certificate ends in 3d`. Returns whether the clause is about a certificate.
+    pub(crate) fn apply(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+        let Some((qualifier, time)) = clause.split_once("certificate ends in ") else { return Ok(false) };
+        let server = match (component, qualifier) {
             ("apiserver", "") => TlsServer::Apiserver,
             ("etcd", "") => TlsServer::Etcd,
             ("etcd", "peer ") => TlsServer::EtcdPeers,
@@ -28,28 +29,33 @@ impl Certificates {
             _ => return Ok(false),
         };
         self.renew(server);
-        self.0.push((server, wall(now).after(duration(time)?)));
+        self.0.push((server, wall_clock(now).after(parse_duration(time)?)));
         Ok(true)
     }
 
     pub(crate) fn renew(&mut self, server: TlsServer) {
-        self.0.retain(|(other, _)| *other != server);
+        self.0.retain(|(entry, _)| *entry != server);
     }
 
-    pub(crate) fn end(&self, server: TlsServer, now: MonotonicTime) -> UnixMs {
-        let own = self.0.iter().find(|(other, _)| *other == server);
-        let usual =
-            || if server == TlsServer::Talos { wall(now).after(DAY / 2) } else { UnixMs(WALL_START_MS).after(YEAR) };
-        own.map_or_else(usual, |(_, end)| *end)
+    pub(crate) fn expiry(&self, server: TlsServer, now: MonotonicTime) -> UnixMs {
+        let custom = self.0.iter().find(|(entry, _)| *entry == server);
+        let default = || {
+            if server == TlsServer::Talos {
+                wall_clock(now).after(TALOS_LIFETIME / 2)
+            } else {
+                UnixMs(WALL_START_MS).after(YEAR)
+            }
+        };
+        custom.map_or_else(default, |(_, not_after)| *not_after)
     }
 
-    pub(crate) fn shown(&self, node: &str, now: MonotonicTime) -> Vec<ServerCertificate> {
-        let one = |server| ServerCertificate {
+    pub(crate) fn served(&self, node: &str, now: MonotonicTime) -> Vec<ServerCertificate> {
+        let certificate = |server| ServerCertificate {
             server,
             names: node.to_owned(),
-            not_after: self.end(server, now),
-            lifetime: Some(if server == TlsServer::Talos { DAY } else { YEAR }),
+            not_after: self.expiry(server, now),
+            lifetime: Some(if server == TlsServer::Talos { TALOS_LIFETIME } else { YEAR }),
         };
-        ALL.map(one).to_vec()
+        SERVERS.map(certificate).to_vec()
     }
 }

@@ -3,17 +3,17 @@
 use defib_engine::command::{OperatorAction, OperatorCommand, RecoveryRequest};
 use defib_engine::event::EngineEvent;
 
-use super::{Stage, duration};
+use super::{ScenarioRunner, parse_duration};
 
-impl Stage {
-    /// What a person asks: `pause 10m WORDS`, `resume`, `ack PLAYBOOK NODE`, `preview …`, `recover …`.
-    pub(super) fn ask_engine(&mut self, words: &str) -> Result<(), String> {
+impl ScenarioRunner {
+    /// Submits an operator command: `pause 10m WORDS`, `resume`, `ack PLAYBOOK NODE`, `preview …`, `recover …`.
+    pub(super) fn submit_command(&mut self, text: &str) -> Result<(), String> {
         let cluster = self.cluster.clone();
-        let (verb, rest) = words.split_once(' ').unwrap_or((words, ""));
-        let ask = match verb {
+        let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
+        let request = match verb {
             "pause" => {
                 let (time, reason) = rest.split_once(' ').unwrap_or((rest, ""));
-                OperatorAction::Pause { cluster: None, reason: reason.to_owned(), for_: duration(time)? }
+                OperatorAction::Pause { cluster: None, reason: reason.to_owned(), for_: parse_duration(time)? }
             }
             "resume" => OperatorAction::Resume { cluster: Some(cluster) },
             "ack" => {
@@ -21,30 +21,31 @@ impl Stage {
                 OperatorAction::Ack { cluster, playbook: playbook.to_owned(), node: node.to_owned() }
             }
             "approve" => OperatorAction::Approve { cluster, run: rest.to_owned() },
-            "preview" => OperatorAction::Preview(self.wish(rest)?),
-            "recover" => OperatorAction::Recover(self.wish(rest)?),
+            "preview" => OperatorAction::Preview(self.parse_recover(rest)?),
+            "recover" => OperatorAction::Recover(self.parse_recover(rest)?),
             _ => return Err(format!("nobody can ask `{verb}`")),
         };
-        self.last_number += 1;
-        let command = OperatorCommand { id: self.last_number, by: "kim@ops".to_owned(), kind: ask };
-        self.fleet.handle(EngineEvent::CommandReceived(command), self.clocks());
+        self.last_id += 1;
+        let command = OperatorCommand { id: self.last_id, by: "kim@ops".to_owned(), kind: request };
+        self.fleet.handle(EngineEvent::CommandReceived(command), self.clock_reading());
         self.drain()
     }
 
-    /// `playbook NAME`, `node NAME`, `as seen` (the first plan of the last preview), `waive-for`, `pass-limits`.
-    fn wish(&self, words: &str) -> Result<RecoveryRequest, String> {
-        let mut wish = RecoveryRequest { cluster: self.cluster.clone(), ..RecoveryRequest::default() };
-        let mut words = words.split(' ').filter(|word| !word.is_empty());
-        while let Some(word) = words.next() {
-            match word {
-                "playbook" => wish.playbook = words.next().map(str::to_owned),
-                "node" => wish.node = words.next().map(str::to_owned),
-                "as" if words.next() == Some("seen") => wish.plan.clone_from(&self.seen_plan),
-                "waive-for" => wish.waive_for = true,
-                "pass-limits" => wish.pass_limits = true,
-                _ => return Err(format!("a recovery knows no `{word}`")),
+    /// Parses `playbook NAME`, `node NAME`, `as seen` (the first plan of the last preview), `waive-for` and
+    /// `pass-limits`.
+    fn parse_recover(&self, text: &str) -> Result<RecoveryRequest, String> {
+        let mut recover = RecoveryRequest { cluster: self.cluster.clone(), ..RecoveryRequest::default() };
+        let mut tokens = text.split(' ').filter(|token| !token.is_empty());
+        while let Some(token) = tokens.next() {
+            match token {
+                "playbook" => recover.playbook = tokens.next().map(str::to_owned),
+                "node" => recover.node = tokens.next().map(str::to_owned),
+                "as" if tokens.next() == Some("seen") => recover.plan.clone_from(&self.previewed_plan),
+                "waive-for" => recover.waive_for = true,
+                "pass-limits" => recover.pass_limits = true,
+                _ => return Err(format!("a recovery knows no `{token}`")),
             }
         }
-        Ok(wish)
+        Ok(recover)
     }
 }

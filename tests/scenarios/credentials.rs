@@ -1,4 +1,4 @@
-//! What can be asked with some of the credentials alone, as a configuration decides it
+//! Which probes are possible with a subset of the credentials, as the configuration decides
 //! (`config::ClusterConfig::enabled_probes`).
 
 use defib_engine::observation::{
@@ -6,25 +6,25 @@ use defib_engine::observation::{
 };
 use defib_engine::time::UnixMs;
 
-use super::answer::Answer;
+use super::response::SimResponse;
 use super::world::{WALL_START_MS, YEAR};
 
-/// Those of a configuration.
+/// The credentials that a configuration can have.
 pub(crate) const CREDENTIALS: [&str; 3] = ["kubernetes", "etcd", "talos"];
 
-/// The credentials that there are.
-pub(crate) type Held = Vec<&'static str>;
+/// The configured credentials.
+pub(crate) type CredentialSet = Vec<&'static str>;
 
-/// Those that are named; `hypervisor` is no certificate, and may stand beside them.
-pub(crate) fn held(names: &[&str]) -> Result<Held, String> {
+/// Parses credential names. `hypervisor` is allowed, but is not a certificate.
+pub(crate) fn parse_credentials(names: &[&str]) -> Result<CredentialSet, String> {
     match names.iter().find(|name| !CREDENTIALS.contains(name) && !["hypervisor", "none"].contains(name)) {
         Some(name) => Err(format!("there is no credential for {name}")),
-        None => Ok(CREDENTIALS.into_iter().filter(|one| names.contains(one)).collect()),
+        None => Ok(CREDENTIALS.into_iter().filter(|name| names.contains(name)).collect()),
     }
 }
 
-/// What needs this can be asked with them.
-pub(crate) fn suffice(names: &[&str], needs: ProbeRequirement) -> bool {
+/// Whether these credentials suffice for a probe with these `needs`.
+pub(crate) fn satisfy(names: &[&str], needs: ProbeRequirement) -> bool {
     let has = |name| names.contains(&name);
     match needs {
         ProbeRequirement::Credential => CREDENTIALS.into_iter().any(has),
@@ -42,44 +42,51 @@ pub(crate) fn suffice(names: &[&str], needs: ProbeRequirement) -> bool {
     }
 }
 
-/// What the port of a server tells without a credential for it.
-pub(crate) fn by_its_port(seen: ProbeOutcome) -> ProbeOutcome {
-    match seen {
+/// Reduces an outcome to what a plain TCP connection shows, without a credential for the server.
+pub(crate) fn port_only_outcome(outcome: ProbeOutcome) -> ProbeOutcome {
+    match outcome {
         ProbeOutcome::Unhealthy(
             ProbeFailure::Refused | ProbeFailure::Unreachable | ProbeFailure::Timeout(TimeoutStage::Connect),
-        ) => seen,
+        ) => outcome,
         _ => ProbeOutcome::Unknown(UnknownCause::NoCredential),
     }
 }
 
-/// What etcd answers through Talos. Where Talos itself does not answer, nothing comes; what refuses only us answers
-/// Talos; and where etcd is dead, or its certificate has ended, Talos waits until we give up.
-pub(crate) fn relayed(talos: Answer, etcd: Answer, runs: bool) -> Answer {
-    let dead = Answer::Fails(ProbeFailure::Timeout(TimeoutStage::Response));
+/// Returns etcd's response through Talos. If Talos does not respond, nothing arrives. An etcd that refuses only defib
+/// still responds to Talos. If etcd is down or its certificate has expired, Talos waits until defib times out.
+pub(crate) fn relayed_response(talos: SimResponse, etcd: SimResponse, etcd_running: bool) -> SimResponse {
+    let timeout = SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Response));
     match (talos, etcd) {
-        (Answer::Well, Answer::Fails(ProbeFailure::Refused) | Answer::Unauthorized) if runs => Answer::Well,
-        (Answer::Well, Answer::Fails(ProbeFailure::Refused | ProbeFailure::Reset | ProbeFailure::Tls { .. })) => dead,
-        (Answer::Well, Answer::Unauthorized) => dead,
-        (Answer::Well, etcd) => etcd,
+        (SimResponse::Healthy, SimResponse::Fails(ProbeFailure::Refused) | SimResponse::Unauthorized)
+            if etcd_running =>
+        {
+            SimResponse::Healthy
+        }
+        (
+            SimResponse::Healthy,
+            SimResponse::Fails(ProbeFailure::Refused | ProbeFailure::Reset | ProbeFailure::Tls { .. }),
+        ) => timeout,
+        (SimResponse::Healthy, SimResponse::Unauthorized) => timeout,
+        (SimResponse::Healthy, etcd) => etcd,
         (talos, _) => talos,
     }
 }
 
-/// What is true of each of them at first.
-pub(crate) fn own(held: &[&'static str]) -> Vec<CredentialInfo> {
-    let one = |what: &str| CredentialInfo {
-        purpose: what.to_owned(),
+/// Returns the initial state of each credential.
+pub(crate) fn initial_credentials(names: &[&'static str]) -> Vec<CredentialInfo> {
+    let credential = |name: &str| CredentialInfo {
+        purpose: name.to_owned(),
         not_after: Some(UnixMs(WALL_START_MS).after(YEAR)),
-        groups: if what == "talos" { vec!["os:operator".to_owned()] } else { Vec::new() },
-        port: match what {
+        groups: if name == "talos" { vec!["os:operator".to_owned()] } else { Vec::new() },
+        port: match name {
             "kubernetes" => Some(6_443),
             "etcd" => Some(2_379),
             _ => Some(50_000),
         },
-        certificate_file: Some(format!("{what}.crt")),
-        ca_file: Some(format!("{what}-ca.crt")),
+        certificate_file: Some(format!("{name}.crt")),
+        ca_file: Some(format!("{name}-ca.crt")),
         ca_not_after: Some(UnixMs(WALL_START_MS).after(10 * YEAR)),
         ..CredentialInfo::default()
     };
-    held.iter().copied().map(one).collect()
+    names.iter().copied().map(credential).collect()
 }

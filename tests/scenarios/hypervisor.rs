@@ -1,7 +1,7 @@
-//! The hypervisors of a scenario's world: hosts, and the virtual machine that each node is.
+//! The simulated hypervisors of a scenario: the hosts, and each node's VM.
 //!
-//! As everywhere in that world nothing follows from anything: a machine that is stopped here answers on until the
-//! scenario says that it does not.
+//! As everywhere in a scenario, nothing is inferred: a VM that is stopped here keeps responding until the scenario says
+//! otherwise.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +10,19 @@ use defib_engine::observation::{
     VmState, VmStopInitiator,
 };
 
-use super::answer::{Answer, answer};
+use super::response::{SimResponse, parse_response};
 
 const GIB: u64 = 1 << 30;
 
 /// Every host, and every node's virtual machine.
-pub(crate) struct Hypervisors {
-    hosts: BTreeMap<String, (HypervisorHost, Answer)>,
+pub(crate) struct SimHypervisors {
+    hosts: BTreeMap<String, (HypervisorHost, SimResponse)>,
     vms: BTreeMap<NodeName, VirtualMachine>,
 }
 
-impl Hypervisors {
-    /// Every node on a host of its own, with ten times the share of other guests.
-    pub(crate) fn new(nodes: &[NodeName]) -> Hypervisors {
+impl SimHypervisors {
+    /// Puts every node on its own host, with ten times the CPU share of other guests.
+    pub(crate) fn new(nodes: &[NodeName]) -> SimHypervisors {
         let vm = |(index, node): (usize, &NodeName)| {
             let vm = VirtualMachine {
                 id: 101 + index as u64,
@@ -48,18 +48,18 @@ impl Hypervisors {
                 memory_allocated_bytes: Some(48 * GIB),
                 ..HypervisorHost::default()
             };
-            (name, (host, Answer::Well))
+            (name, (host, SimResponse::Healthy))
         };
-        Hypervisors { hosts: (0..nodes.len()).map(host).collect(), vms: nodes.iter().enumerate().map(vm).collect() }
+        SimHypervisors { hosts: (0..nodes.len()).map(host).collect(), vms: nodes.iter().enumerate().map(vm).collect() }
     }
 
-    /// How the host beneath a node answers.
-    pub(crate) fn answer(&self, node: &NodeName) -> Answer {
+    /// Returns how the node's hypervisor host responds.
+    pub(crate) fn response(&self, node: &NodeName) -> SimResponse {
         let host = self.vms.get(node).and_then(|vm| self.hosts.get(&vm.host));
-        host.map_or(Answer::Well, |(_, answer)| answer.clone())
+        host.map_or(SimResponse::Healthy, |(_, response)| response.clone())
     }
 
-    /// What it says of the node.
+    /// Returns what the hypervisor reports about the node.
     pub(crate) fn facts(&self, node: &NodeName, kind: ProbeKind) -> ProbeData {
         let vm = self.vms.get(node).cloned().unwrap_or_default();
         if kind == ProbeKind::HypervisorVm {
@@ -69,25 +69,25 @@ impl Hypervisors {
         ProbeData::HypervisorHost(Box::new(host.unwrap_or_default()))
     }
 
-    /// A clause about a host. False: these words mean nothing here.
-    pub(crate) fn set_host(&mut self, name: &str, clause: &str) -> Result<bool, String> {
-        let (host, how) = self.hosts.get_mut(name).ok_or_else(|| format!("there is no host {name}"))?;
-        let gib = |word: &str| number::<u64>(word).map(|gib| Some(gib * GIB));
+    /// Applies a clause about a host. Returns `false` if it is not recognized.
+    pub(crate) fn apply_host(&mut self, name: &str, clause: &str) -> Result<bool, String> {
+        let (host, response) = self.hosts.get_mut(name).ok_or_else(|| format!("there is no host {name}"))?;
+        let gib = |token: &str| parse_number::<u64>(token).map(|gib| Some(gib * GIB));
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
-            ["cpu", value, "%"] => host.cpu_percent = percent(value)?,
+            ["cpu", value, "%"] => host.cpu_percent = parse_percent(value)?,
             ["memory", value, "of", total, "GiB"] => {
                 (host.memory_used_bytes, host.memory_total_bytes) = (gib(value)?, gib(total)?);
             }
             ["memory", "promised", value, "GiB"] => host.memory_allocated_bytes = gib(value)?,
-            ["cpus", "promised", value] => host.cpus_allocated = Some(number(value)?),
+            ["cpus", "promised", value] => host.cpus_allocated = Some(parse_number(value)?),
             ["promises", "not", "told"] => (host.memory_allocated_bytes, host.cpus_allocated) = (None, None),
             ["swap", value, "GiB"] => host.swap_used_bytes = gib(value)?,
             ["shared", value, "GiB"] => host.memory_shared_bytes = gib(value)?,
-            ["guest", id, name, "uses", cpus, waits @ ..] => {
-                let (id, name, cpus_used) = (number(id)?, (*name).to_owned(), number(cpus)?);
-                let pressure_cpu_percent = match waits {
+            ["guest", id, name, "uses", cpus, pressure @ ..] => {
+                let (id, name, cpus_used) = (parse_number(id)?, (*name).to_owned(), parse_number(cpus)?);
+                let pressure_cpu_percent = match pressure {
                     [] => None,
-                    ["waits", value, "%"] => percent(value)?,
+                    ["waits", value, "%"] => parse_percent(value)?,
                     _ => return Ok(false),
                 };
                 host.guests.push(GuestUsage {
@@ -99,8 +99,8 @@ impl Hypervisors {
                     can_be_limited: true,
                 });
             }
-            ["defib", place @ ..] => host.defib_location = defib_place(place)?,
-            [word @ ("no" | "has"), "quorum"] => host.no_quorum = *word == "no",
+            ["defib", location @ ..] => host.defib_location = parse_defib_location(location)?,
+            [token @ ("no" | "has"), "quorum"] => host.no_quorum = *token == "no",
             ["acting", "token", "only", "switches"] => host.permissions = VmPermissions::PowerOnly,
             ["takes", "orders"] => host.permissions = VmPermissions::Full,
             ["no", "acting", "token"] => host.permissions = VmPermissions::NoToken,
@@ -109,42 +109,42 @@ impl Hypervisors {
             }
             ["task", kind] => host.tasks.push(HostTask { kind: (*kind).to_owned(), guest: None }),
             ["task", kind, "of", guest] => {
-                host.tasks.push(HostTask { kind: (*kind).to_owned(), guest: Some(number(guest)?) });
+                host.tasks.push(HostTask { kind: (*kind).to_owned(), guest: Some(parse_number(guest)?) });
             }
             ["quiet"] => (host.cpu_percent, host.guests, host.tasks) = (Some(30.0), Vec::new(), Vec::new()),
-            _ => *how = answer(clause)?,
+            _ => *response = parse_response(clause)?,
         }
         Ok(true)
     }
 
-    /// A clause about a node's virtual machine. False: these words mean nothing here.
-    pub(crate) fn set_vm(&mut self, node: &str, clause: &str) -> Result<bool, String> {
+    /// Applies a clause about a node's VM. Returns `false` if it is not recognized.
+    pub(crate) fn apply_vm(&mut self, node: &str, clause: &str) -> Result<bool, String> {
         let vm = self.vms.get_mut(node).ok_or_else(|| format!("there is no node {node}"))?;
-        let words: Vec<&str> = clause.split(' ').collect();
-        if let Some(state) = state(&words) {
+        let tokens: Vec<&str> = clause.split(' ').collect();
+        if let Some(state) = parse_vm_state(&tokens) {
             (vm.state, vm.stopped_by) = (state, None);
             return Ok(true);
         }
-        match words.as_slice() {
+        match tokens.as_slice() {
             ["stopped"] => (vm.state, vm.stopped_by) = (VmState::Stopped, Some(VmStopInitiator::Guest)),
-            ["stopped", "by", who @ ..] => {
-                (vm.state, vm.stopped_by) = (VmState::Stopped, Some(stopped_by(&who.join(" "))));
+            ["stopped", "by", actor @ ..] => {
+                (vm.state, vm.stopped_by) = (VmState::Stopped, Some(parse_stopped_by(&actor.join(" "))));
             }
-            ["qemu", word @ ("answers" | "silent")] => vm.qmp_responds = Some(*word == "answers"),
+            ["qemu", token @ ("answers" | "silent")] => vm.qmp_responds = Some(*token == "answers"),
             ["onboot", value] => vm.starts_with_host = Some(*value == "1"),
-            ["locked", "for", what] => vm.lock = Some((*what).to_owned()),
+            ["locked", "for", kind] => vm.lock = Some((*kind).to_owned()),
             ["unlocked"] => vm.lock = None,
             ["task", "ended"] => vm.task = None,
-            ["task", what] => vm.task = Some((*what).to_owned()),
-            ["ha", word] => vm.ha_state = Some((*word).to_owned()),
-            ["cpuunits", value] => vm.cpu_units = Some(number(value)?),
-            ["cpuunits", value, "beside"] => vm.neighbour_cpu_units = Some(number(value)?),
-            ["cpulimit", value] => vm.cpu_limit = Some(number(value)?),
-            ["cpu", value, "%"] => vm.cpu_percent = percent(value)?,
-            ["pressure", value, "%"] => vm.pressure_cpu_percent = percent(value)?,
-            ["reclaimed", value, "GiB"] => vm.memory_reclaimed_bytes = Some(number::<u64>(value)? * GIB),
-            ["memory", value, "GiB"] => vm.memory_bytes = Some(number::<u64>(value)? * GIB),
-            ["balloon", value, "GiB"] => vm.balloon_min_bytes = Some(number::<u64>(value)? * GIB),
+            ["task", kind] => vm.task = Some((*kind).to_owned()),
+            ["ha", token] => vm.ha_state = Some((*token).to_owned()),
+            ["cpuunits", value] => vm.cpu_units = Some(parse_number(value)?),
+            ["cpuunits", value, "beside"] => vm.neighbour_cpu_units = Some(parse_number(value)?),
+            ["cpulimit", value] => vm.cpu_limit = Some(parse_number(value)?),
+            ["cpu", value, "%"] => vm.cpu_percent = parse_percent(value)?,
+            ["pressure", value, "%"] => vm.pressure_cpu_percent = parse_percent(value)?,
+            ["reclaimed", value, "GiB"] => vm.memory_reclaimed_bytes = Some(parse_number::<u64>(value)? * GIB),
+            ["memory", value, "GiB"] => vm.memory_bytes = Some(parse_number::<u64>(value)? * GIB),
+            ["balloon", value, "GiB"] => vm.balloon_min_bytes = Some(parse_number::<u64>(value)? * GIB),
             ["balloon", "off"] => vm.balloon_min_bytes = None,
             ["on", host] if self.hosts.contains_key(*host) => vm.host = (*host).to_owned(),
             _ => return Ok(false),
@@ -153,20 +153,22 @@ impl Hypervisors {
     }
 }
 
-/// Where defib itself runs on a host.
-fn defib_place(words: &[&str]) -> Result<Option<DefibLocation>, String> {
-    Ok(match words {
+/// Parses where defib itself runs on a host.
+fn parse_defib_location(tokens: &[&str]) -> Result<Option<DefibLocation>, String> {
+    Ok(match tokens {
         ["elsewhere"] => None,
         ["beside", "its", "guests"] => Some(DefibLocation::Host),
-        ["in", "vm", id, name] => Some(DefibLocation::Vm { id: number(id)?, name: (*name).to_owned() }),
-        ["in", "container", id, name] => Some(DefibLocation::Container { id: number(id)?, name: (*name).to_owned() }),
-        _ => return Err(format!("defib cannot run `{}`", words.join(" "))),
+        ["in", "vm", id, name] => Some(DefibLocation::Vm { id: parse_number(id)?, name: (*name).to_owned() }),
+        ["in", "container", id, name] => {
+            Some(DefibLocation::Container { id: parse_number(id)?, name: (*name).to_owned() })
+        }
+        _ => return Err(format!("defib cannot run `{}`", tokens.join(" "))),
     })
 }
 
-/// A state in which nobody stopped it.
-fn state(words: &[&str]) -> Option<VmState> {
-    Some(match words {
+/// Parses a VM state that has no `parse_stopped_by`.
+fn parse_vm_state(tokens: &[&str]) -> Option<VmState> {
+    Some(match tokens {
         ["running"] => VmState::Running,
         ["stopped", "and", "nobody", "tells", "why"] => VmState::Stopped,
         ["paused"] => VmState::Paused,
@@ -175,26 +177,26 @@ fn state(words: &[&str]) -> Option<VmState> {
         ["shut", "down"] => VmState::ShutDown,
         ["gone"] => VmState::Unlisted,
         ["io-error"] => VmState::IoError,
-        ["crashed", word] => VmState::Crashed((*word).to_owned()),
-        ["moved", word] => VmState::Busy((*word).to_owned()),
-        ["state", word] => VmState::Unknown((*word).to_owned()),
+        ["crashed", token] => VmState::Crashed((*token).to_owned()),
+        ["moved", token] => VmState::Busy((*token).to_owned()),
+        ["state", token] => VmState::Unknown((*token).to_owned()),
         _ => return None,
     })
 }
 
-fn stopped_by(who: &str) -> VmStopInitiator {
-    match who {
+fn parse_stopped_by(actor: &str) -> VmStopInitiator {
+    match actor {
         "its host" => VmStopInitiator::Host,
         "HA" => VmStopInitiator::HaManager,
-        who => VmStopInitiator::User(who.to_owned()),
+        actor => VmStopInitiator::User(actor.to_owned()),
     }
 }
 
-/// As the observer hands it in: an exact 0 is not told.
-fn percent(word: &str) -> Result<Option<f64>, String> {
-    number(word).map(|percent: f64| (percent > 0.0).then_some(percent))
+/// Parses a percentage as the probe reports it: an exact 0 is `None`.
+fn parse_percent(token: &str) -> Result<Option<f64>, String> {
+    parse_number(token).map(|value: f64| (value > 0.0).then_some(value))
 }
 
-fn number<T: std::str::FromStr>(word: &str) -> Result<T, String> {
-    word.parse().map_err(|_| format!("`{word}` is no number"))
+fn parse_number<T: std::str::FromStr>(token: &str) -> Result<T, String> {
+    token.parse().map_err(|_| format!("`{token}` is no number"))
 }

@@ -1,23 +1,24 @@
-//! The leases of a scenario's world: those that kubelets renew, and those of the parts of which one copy works at a
-//! time.
+//! The simulated leases of a scenario: the kubelets' node leases, and the leader election leases of control plane
+//! components.
 
 use std::time::Duration;
 
 use defib_engine::observation::NodeLeases;
 use defib_engine::time::MonotonicTime;
 
-/// How many of a cluster's node leases have stopped, of how many that moved, and since when.
-pub(super) fn of_nodes((stopped, all, since): (u64, u64, MonotonicTime), sent: MonotonicTime) -> NodeLeases {
-    let names: Vec<String> = (1..=all).rev().map(|number| format!("node{number}")).collect();
-    let ago = |place: usize| if (place as u64) < stopped { sent.since(since) } else { Duration::ZERO };
-    NodeLeases::from_renewal_ages(names.iter().enumerate().map(|(place, name)| (ago(place), name.as_str())))
+/// Builds the node leases from the number that stopped, the total that were being renewed, and the time they stopped.
+pub(super) fn node_leases((stopped, total, since): (u64, u64, MonotonicTime), sent: MonotonicTime) -> NodeLeases {
+    let names: Vec<String> = (1..=total).rev().map(|number| format!("node{number}")).collect();
+    let ago = |index: usize| if (index as u64) < stopped { sent.since(since) } else { Duration::ZERO };
+    NodeLeases::from_renewal_ages(names.iter().enumerate().map(|(index, name)| (ago(index), name.as_str())))
 }
 
-/// Since when nobody renews the lease of a part: of each copy, whether it runs, and when that changed.
-pub(super) fn of_part(
-    copies: impl Iterator<Item = (Option<bool>, MonotonicTime)>,
+/// Returns how long nobody has renewed a component's lease. Each item says whether a replica runs, and when that
+/// changed.
+pub(super) fn leader_lease_age(
+    replicas: impl Iterator<Item = (Option<bool>, MonotonicTime)>,
     sent: MonotonicTime,
 ) -> Option<Duration> {
-    let ago = copies.filter_map(|(runs, since)| Some(if runs? { Duration::ZERO } else { sent.since(since) }));
+    let ago = replicas.filter_map(|(runs, since)| Some(if runs? { Duration::ZERO } else { sent.since(since) }));
     ago.min()
 }

@@ -1,87 +1,97 @@
 //! Plays a scenario or an outage case against the engine, in virtual time. `README.md` describes the input language.
 //!
-//! This is a crate of its own so that Cargo can optimise it: a test run plays some hundred virtual hours.
+//! This is a separate crate so that Cargo can optimize it: a test run plays several hundred virtual hours.
 
-mod address;
-mod answer;
+mod address_overrides;
 mod certificates;
 mod credentials;
-mod gauges;
+mod edge_cases;
 mod hypervisor;
 mod leases;
+mod logs;
+mod metrics;
 mod node;
-mod rare;
+mod render;
+mod response;
+mod runner;
 mod script;
-mod stage;
-mod tell;
 mod workers;
 mod world;
-mod written;
 
 use std::sync::Mutex;
 
-pub use stage::Stage;
+pub use runner::ScenarioRunner;
 
-/// The file of this name as it would be with what comes out.
+/// Plays the scenario `name`, and returns its text with the actual output filled in.
 pub fn play(name: &str, text: &str) -> Result<String, String> {
-    let script = script::Script::read(text)?;
-    let (stage, output) = carry(&script, "", tell::InFull::of(name, &script.opening)?)?;
+    let script = script::ScenarioScript::parse(text)?;
+    let (runner, output) = run_script(&script, "", render::VerboseNames::for_scenario(name, &script.opening)?)?;
     if let Some(last) = script.inputs.last() {
-        stage.end().map_err(|why| format!("line {}: it ends here, and {why}", last.line))?;
+        runner.check_finished().map_err(|error| format!("line {}: it ends here, and {error}", last.line))?;
     }
     Ok(script.with_output(&output))
 }
 
-/// The stage as it stands at the end of a file, with some clauses more about its cluster.
-pub fn end(text: &str, clauses: &str) -> Result<Stage, String> {
-    carry(&script::Script::read(text)?, clauses, tell::InFull::default()).map(|(stage, _)| stage)
+/// Plays a file with extra `clauses` for its cluster, and returns the runner in its final state.
+pub fn play_to_end(text: &str, clauses: &str) -> Result<ScenarioRunner, String> {
+    run_script(&script::ScenarioScript::parse(text)?, clauses, render::VerboseNames::default())
+        .map(|(runner, _)| runner)
 }
 
 /// Plays a file for a reader. Returns each input line with its events in full sentences, then the status screen, then
 /// the line `ACTS ["playbook node", …]`. Unless the file names a mode, the mode is `act` and every playbook is allowed.
 pub fn transcript(text: &str) -> Result<Vec<String>, String> {
-    let script = script::Script::read(text)?;
-    let mut clauses = script.inputs.iter().take(1).flat_map(|cluster| cluster.words.split("; "));
+    let script = script::ScenarioScript::parse(text)?;
+    let mut clauses = script.inputs.iter().take(1).flat_map(|cluster| cluster.command.split("; "));
     let names_mode = clauses.any(|clause| ["observe", "ask", "act"].contains(&clause));
     let defaults = if names_mode { "" } else { "; act; armed everything" };
-    let (stage, output) = carry(&script, defaults, tell::InFull::everything())?;
+    let (runner, output) = run_script(&script, defaults, render::VerboseNames::everything())?;
     let mut lines = Vec::new();
     for (input, events) in script.inputs.iter().zip(output) {
-        lines.push(format!("> {}", input.words));
+        lines.push(format!("> {}", input.command));
         lines.extend(events);
     }
     lines.push(String::new());
-    lines.extend(stage.screen());
-    let acts: Vec<String> = stage.acts().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
+    lines.extend(runner.screen());
+    let acts: Vec<String> = runner.actions().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
     lines.push(format!("ACTS {acts:?}"));
     Ok(lines)
 }
 
-/// Carries out every input line; gives the stage, and what came out for each.
-fn carry(script: &script::Script, clauses: &str, full: tell::InFull) -> Result<(Stage, Vec<Vec<String>>), String> {
+/// Executes every input line. Returns the runner and the output of each line.
+fn run_script(
+    script: &script::ScenarioScript,
+    clauses: &str,
+    verbose: render::VerboseNames,
+) -> Result<(ScenarioRunner, Vec<Vec<String>>), String> {
     let mut inputs = script.inputs.iter();
-    let at = |input: &script::Input, why: String| format!("line {}: {why}", input.line);
+    let at_line = |input: &script::ScenarioInput, error: String| format!("line {}: {error}", input.line);
     let first = inputs.next().ok_or("there is no input line")?;
-    let mut stage = Stage::new(&format!("{}{clauses}", first.words), full).map_err(|why| at(first, why))?;
+    let mut runner =
+        ScenarioRunner::new(&format!("{}{clauses}", first.command), verbose).map_err(|error| at_line(first, error))?;
     let mut output = vec![Vec::new()];
     for input in inputs {
-        output.push(stage.input(&input.words).map_err(|why| at(input, why))?);
+        output.push(runner.execute_line(&input.command).map_err(|error| at_line(input, error))?);
     }
-    Ok((stage, output))
+    Ok((runner, output))
 }
 
-/// Plays all of them, on every processor; gives the results in their order.
-pub fn play_all<T: Sync, R: Send>(all: &[T], play: impl Fn(&T) -> Result<R, String> + Sync) -> Result<Vec<R>, String> {
-    let left = Mutex::new(all.iter().enumerate());
-    let some = || Vec::from_iter(std::iter::from_fn(|| left.lock().ok()?.next()).map(|(at, one)| (at, play(one))));
-    let mut played = std::thread::scope(|scope| {
-        let hands = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads: Vec<_> = (0..hands).map(|_| scope.spawn(some)).collect();
-        threads.into_iter().try_fold(Vec::new(), |mut played, thread| {
-            played.extend(thread.join().map_err(|_| "a play panics")?);
-            Ok::<_, String>(played)
+/// Plays all items in parallel, and returns the results in order.
+pub fn play_all<T: Sync, R: Send>(
+    items: &[T],
+    play: impl Fn(&T) -> Result<R, String> + Sync,
+) -> Result<Vec<R>, String> {
+    let queue = Mutex::new(items.iter().enumerate());
+    let worker =
+        || Vec::from_iter(std::iter::from_fn(|| queue.lock().ok()?.next()).map(|(index, item)| (index, play(item))));
+    let mut results = std::thread::scope(|scope| {
+        let parallelism = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads: Vec<_> = (0..parallelism).map(|_| scope.spawn(worker)).collect();
+        threads.into_iter().try_fold(Vec::new(), |mut results, thread| {
+            results.extend(thread.join().map_err(|_| "a play panics")?);
+            Ok::<_, String>(results)
         })
     })?;
-    played.sort_by_key(|(at, _)| *at);
-    played.into_iter().map(|(_, result)| result).collect()
+    results.sort_by_key(|(index, _)| *index);
+    results.into_iter().map(|(_, result)| result).collect()
 }

@@ -1,4 +1,4 @@
-//! One node in the world of a scenario: the words that change it, and what its probes see.
+//! A simulated node in a scenario: the clauses that change it, and what its probes observe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,48 +10,48 @@ use defib_engine::observation::{
 };
 use defib_engine::time::MonotonicTime;
 
-use super::address::Address;
-use super::answer::{Answer, answer};
-use super::certificates::Certificates;
-use super::gauges::Gauges;
+use super::address_overrides::AddressOverrides;
+use super::certificates::SimCertificates;
+use super::edge_cases::NodeEdgeCases;
 use super::leases;
-use super::rare::Rare;
-use super::world::{ANSWER, World, duration, wall};
-use super::written::{Written, back_off, last_event, talos_word};
+use super::logs::{NodeLogs, last_event, parse_back_off, parse_talos_state};
+use super::metrics::SimNodeMetrics;
+use super::response::{SimResponse, parse_response};
+use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock};
 
-pub(super) struct Node {
+pub(super) struct SimNode {
     /// From 1, in the configuration's order; also the member's id.
     pub(super) number: u64,
     pub(super) unreachable: bool,
-    /// Only we do not reach it.
-    pub(super) hidden: bool,
-    /// Kinds that do not answer well.
-    pub(super) answers: BTreeMap<ProbeKind, Answer>,
-    /// Talos's word for each service.
+    /// Unreachable from defib only.
+    pub(super) hidden_from_defib: bool,
+    /// The probe kinds that do not get a healthy response.
+    pub(super) responses: BTreeMap<ProbeKind, SimResponse>,
+    /// The Talos state of each service.
     pub(super) services: BTreeMap<&'static str, String>,
-    /// Since when the kubelet runs, or when it ended.
-    kubelet_ran: MonotonicTime,
+    /// When the kubelet last started or exited.
+    kubelet_changed_at: MonotonicTime,
     name: NodeName,
-    /// What its member is called, and by which id: the node's own name and number unless a scenario says otherwise.
+    /// Its etcd member's name and ID, by default the node's own name and number.
     member_name: String,
     member_id: u64,
-    gauges: Gauges,
-    /// Talos's word for what the machine does, and what Cluster API has marked.
+    metrics: SimNodeMetrics,
+    /// The Talos machine stage.
     stage: String,
-    address: Address,
-    marks: ClusterApiState,
-    leader: bool,
+    address: AddressOverrides,
+    cluster_api: ClusterApiState,
+    has_leader: bool,
     /// The member that it follows while there is a leader.
     follows: u64,
     term: u64,
-    /// The alarms that it tells of, and of which member.
+    /// The etcd alarm that it reports, and the member that raised it.
     alarm: Option<(String, u64)>,
-    /// Whom it lists no more, by number.
+    /// The numbers of the members that it no longer lists.
     unlisted: BTreeSet<u64>,
-    /// How many voters it lists beside the configured ones; members that never started.
-    strangers: u64,
-    takes: Duration,
-    certificates: Certificates,
+    /// Number of extra voters that it lists: members that never started.
+    extra_voters: u64,
+    latency: Duration,
+    certificates: SimCertificates,
     learner: bool,
     cluster_id: u64,
     /// The raft index.
@@ -61,49 +61,48 @@ pub(super) struct Node {
     containers: u64,
     pods: u64,
     back_off: Option<(Duration, MonotonicTime)>,
-    /// What its logs say of a pod that does not run, and of disks.
-    pub(crate) written: Written,
-    /// Which process was killed, and when, for want of memory.
-    kills: Vec<(&'static str, MonotonicTime)>,
-    /// What few scenarios say.
-    rare: Rare,
-    /// kube-vip's container: runs, is dead, or there is none.
+    /// What its logs say about pods that do not run, and about disks.
+    pub(crate) logs: NodeLogs,
+    /// OOM kills: the process and the time.
+    oom_kills: Vec<(&'static str, MonotonicTime)>,
+    edge_cases: NodeEdgeCases,
+    /// Whether kube-vip's container runs. `None` if there is none.
     kube_vip: Option<bool>,
-    /// Of the other static pods; and how often they were started.
+    /// Likewise for the other static pods. `starts` counts how often each was started.
     controller_manager: Option<bool>,
     scheduler: Option<bool>,
     starts: [u64; 2],
-    /// When each of them last started or ended.
-    ended: [MonotonicTime; 2],
-    /// When the last line of its logs came, where they do not come any more; at the beginning: none ever did.
+    /// When each of them last started or exited.
+    changed_at: [MonotonicTime; 2],
+    /// When its last log line arrived, if the logs have stopped. Time zero means that none ever arrived.
     pub(super) last_line: Option<MonotonicTime>,
 }
 
-impl Node {
-    pub(super) fn new(number: u64, name: &NodeName) -> Node {
+impl SimNode {
+    pub(super) fn new(number: u64, name: &NodeName) -> SimNode {
         let running = |id: &'static str| (id, "Running".to_owned());
-        Node {
+        SimNode {
             number,
             unreachable: false,
-            hidden: false,
-            answers: BTreeMap::new(),
+            hidden_from_defib: false,
+            responses: BTreeMap::new(),
             services: ["containerd", "etcd", "kubelet"].into_iter().map(running).collect(),
-            kubelet_ran: MonotonicTime(0),
+            kubelet_changed_at: MonotonicTime(0),
             name: name.clone(),
             member_name: name.clone(),
             member_id: number,
-            gauges: Gauges::new(),
+            metrics: SimNodeMetrics::new(),
             stage: "running".to_owned(),
-            address: Address::default(),
-            marks: ClusterApiState::default(),
-            leader: true,
+            address: AddressOverrides::default(),
+            cluster_api: ClusterApiState::default(),
+            has_leader: true,
             follows: 1,
             term: 7,
             alarm: None,
             unlisted: BTreeSet::new(),
-            strangers: 0,
-            takes: ANSWER,
-            certificates: Certificates::default(),
+            extra_voters: 0,
+            latency: RESPONSE_LATENCY,
+            certificates: SimCertificates::default(),
             learner: false,
             cluster_id: 42,
             index: 1_000,
@@ -112,26 +111,35 @@ impl Node {
             containers: 1,
             pods: 1,
             back_off: None,
-            written: Written::default(),
-            kills: Vec::new(),
-            rare: Rare::default(),
+            logs: NodeLogs::default(),
+            oom_kills: Vec::new(),
+            edge_cases: NodeEdgeCases::default(),
             kube_vip: None,
             controller_manager: Some(true),
             scheduler: Some(true),
             starts: [1; 2],
-            ended: [MonotonicTime(0); 2],
+            changed_at: [MonotonicTime(0); 2],
             last_line: None,
         }
     }
 
-    /// All but what happened: the containers and pods that there were, and what the log says.
+    /// Restores health, but keeps the history: container and pod counts, and the log contents.
     pub(super) fn heal(&mut self) {
         self.set_container(true);
         let (containers, pods, back_off, term) = (self.containers, self.pods, self.back_off, self.term);
-        let gauges = self.gauges.clone();
-        let (name, kills) = (self.name.clone(), std::mem::take(&mut self.kills));
-        let kubelet_ran = self.kubelet_ran;
-        *self = Node { kubelet_ran, kills, containers, pods, back_off, term, gauges, ..Node::new(self.number, &name) };
+        let metrics = self.metrics.clone();
+        let (name, oom_kills) = (self.name.clone(), std::mem::take(&mut self.oom_kills));
+        let kubelet_changed_at = self.kubelet_changed_at;
+        *self = SimNode {
+            kubelet_changed_at,
+            oom_kills,
+            containers,
+            pods,
+            back_off,
+            term,
+            metrics,
+            ..SimNode::new(self.number, &name)
+        };
     }
 
     fn set_container(&mut self, runs: bool) {
@@ -141,46 +149,46 @@ impl Node {
         self.container_runs = runs;
     }
 
-    /// False: these words mean nothing here.
-    pub(super) fn set(&mut self, part: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
-        if self.certificates.set(part, clause, now)? || self.rare.set(part, clause, now) {
+    /// Applies a clause. Returns `false` if it is not recognized.
+    pub(super) fn apply(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+        if self.certificates.apply(component, clause, now)? || self.edge_cases.apply(component, clause, now) {
             return Ok(true);
         }
-        match (part, clause) {
+        match (component, clause) {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
-            ("address", _) => return self.address.set(clause),
-            ("cluster-api", "unmarked") => self.marks = ClusterApiState::default(),
-            ("cluster-api", "about to replace it") => self.marks.remediating = true,
-            ("cluster-api", "deleting") => self.marks.replacement = Some(MachineReplacement::Deleting),
-            ("cluster-api", "marked for deletion") => self.marks.replacement = Some(MachineReplacement::Marked),
-            ("cluster-api", "updating") => self.marks.replacement = Some(MachineReplacement::Updating),
-            ("cluster-api", "outdated") => self.marks.replacement = Some(MachineReplacement::Outdated),
+            ("address", _) => return self.address.apply(clause),
+            ("cluster-api", "unmarked") => self.cluster_api = ClusterApiState::default(),
+            ("cluster-api", "about to replace it") => self.cluster_api.remediating = true,
+            ("cluster-api", "deleting") => self.cluster_api.replacement = Some(MachineReplacement::Deleting),
+            ("cluster-api", "marked for deletion") => self.cluster_api.replacement = Some(MachineReplacement::Marked),
+            ("cluster-api", "updating") => self.cluster_api.replacement = Some(MachineReplacement::Updating),
+            ("cluster-api", "outdated") => self.cluster_api.replacement = Some(MachineReplacement::Outdated),
             ("cluster-api", "no machine") => {
-                self.marks = ClusterApiState { unlisted: true, ..ClusterApiState::default() }
+                self.cluster_api = ClusterApiState { unlisted: true, ..ClusterApiState::default() }
             }
             ("cluster-api", _) if clause.ends_with(" paused") => {
-                self.marks.paused = clause.strip_suffix(" paused").map(str::to_owned);
+                self.cluster_api.paused = clause.strip_suffix(" paused").map(str::to_owned);
             }
             ("logs", "come") => self.last_line = None,
             ("logs", "end") => self.last_line = Some(now),
             ("logs", "never came") => self.last_line = Some(MonotonicTime(0)),
-            ("machine", "boots") => self.gauges.booted_at = Some(now),
+            ("machine", "boots") => self.metrics.booted_at = Some(now),
             ("machine", "unreachable" | "hidden" | "well") => {
-                (self.unreachable, self.hidden) = (clause != "well", clause == "hidden")
+                (self.unreachable, self.hidden_from_defib) = (clause != "well", clause == "hidden")
             }
-            ("machine", _) => return self.gauges.set_machine(&clause.split(' ').collect::<Vec<_>>(), now),
-            ("containerd", state) => drop(self.services.insert("containerd", talos_word(state)?)),
-            ("kubelet" | "kernel" | "sends", _) if self.written.set(part, clause, now) => {}
+            ("machine", _) => return self.metrics.apply_machine(&clause.split(' ').collect::<Vec<_>>(), now),
+            ("containerd", state) => drop(self.services.insert("containerd", parse_talos_state(state)?)),
+            ("kubelet" | "kernel" | "sends", _) if self.logs.set(component, clause, now) => {}
             ("kubelet", state) => {
                 // Since when it runs, or when it ended.
                 if (state == "Running") != self.services.get("kubelet").is_some_and(|known| known == "Running") {
-                    self.kubelet_ran = now;
+                    self.kubelet_changed_at = now;
                 }
-                self.services.insert("kubelet", talos_word(state)?);
+                self.services.insert("kubelet", parse_talos_state(state)?);
             }
-            ("talos", _) => self.set_answers("talos.", clause)?,
-            ("etcd", "killed") => self.kills.push(("etcd", now)),
-            ("etcd", "no leader") => self.leader = false,
+            ("talos", _) => self.set_responses("talos.", clause)?,
+            ("etcd", "killed") => self.oom_kills.push(("etcd", now)),
+            ("etcd", "no leader") => self.has_leader = false,
             ("etcd", "learner") => self.learner = true,
             ("etcd", "of another cluster") => self.cluster_id = 43,
             ("etcd", "leads") => self.follows = self.number,
@@ -190,129 +198,131 @@ impl Node {
             ("etcd", "another election") => self.term += 1,
             ("etcd", "alarm NOSPACE" | "alarm CORRUPT") => self.alarm = Some((clause["alarm ".len()..].to_owned(), 1)),
             ("etcd", _) if clause.starts_with("alarm CORRUPT of cp") => {
-                let of = clause["alarm CORRUPT of cp".len()..].parse();
-                self.alarm = Some(("CORRUPT".to_owned(), of.map_err(|_| format!("{clause} names no node"))?));
+                let member = clause["alarm CORRUPT of cp".len()..].parse();
+                self.alarm = Some(("CORRUPT".to_owned(), member.map_err(|_| format!("{clause} names no node"))?));
             }
             ("etcd", _) if clause.starts_with("lists no cp") => {
-                let whom = clause["lists no cp".len()..].parse();
-                self.unlisted.insert(whom.map_err(|_| format!("{clause} names no node"))?);
+                let member = clause["lists no cp".len()..].parse();
+                self.unlisted.insert(member.map_err(|_| format!("{clause} names no node"))?);
             }
             ("etcd", _) if clause.starts_with("index ") => {
                 self.index = clause["index ".len()..].parse().map_err(|_| format!("{clause} is no index"))?;
             }
-            ("etcd", "one more voter") => self.strangers += 1,
+            ("etcd", "one more voter") => self.extra_voters += 1,
             ("etcd", _) if clause.starts_with("named ") => self.member_name = clause["named ".len()..].to_owned(),
             ("etcd", _) if clause.starts_with("added again as ") => {
                 self.member_name = clause["added again as ".len()..].to_owned();
                 self.member_id += 200;
             }
-            ("etcd", _) if self.gauges.set_etcd(&clause.split(' ').collect::<Vec<_>>(), now)? => {}
+            ("etcd", _) if self.metrics.apply_etcd(&clause.split(' ').collect::<Vec<_>>(), now)? => {}
             ("etcd", _) if clause.starts_with("service ") => {
-                self.services.insert("etcd", talos_word(&clause["service ".len()..])?);
+                self.services.insert("etcd", parse_talos_state(&clause["service ".len()..])?);
             }
             ("etcd", "well") => {
-                self.set_answers("etcd.", clause)?;
-                (self.leader, self.learner, self.cluster_id) = (true, false, 42);
-                (self.follows, self.alarm, self.strangers) = (1, None, 0);
+                self.set_responses("etcd.", clause)?;
+                (self.has_leader, self.learner, self.cluster_id) = (true, false, 42);
+                (self.follows, self.alarm, self.extra_voters) = (1, None, 0);
                 self.unlisted.clear();
                 self.services.insert("etcd", "Running".to_owned());
             }
-            ("etcd", _) => self.set_answers("etcd.", clause)?,
+            ("etcd", _) => self.set_responses("etcd.", clause)?,
             ("kube-vip", "runs" | "dead") => self.kube_vip = Some(clause == "runs"),
             ("controller-manager", "runs" | "dead") => {
                 self.starts[0] += u64::from(clause == "runs" && self.controller_manager != Some(true));
                 self.controller_manager = Some(clause == "runs");
-                self.ended[0] = now;
+                self.changed_at[0] = now;
             }
             ("scheduler", "runs" | "dead") => {
                 self.starts[1] += u64::from(clause == "runs" && self.scheduler != Some(true));
                 self.scheduler = Some(clause == "runs");
-                self.ended[1] = now;
+                self.changed_at[1] = now;
             }
             ("controller-manager", "is not here") => self.controller_manager = None,
             ("scheduler", "is not here") => self.scheduler = None,
             ("apiserver", "container dead") => self.set_container(false),
             ("apiserver", "container runs") => self.set_container(true),
             ("apiserver", "pod changed") => self.pods += 1,
-            ("apiserver", _) if clause.starts_with("takes ") => self.takes = duration(&clause["takes ".len()..])?,
-            ("apiserver", "killed") => self.kills.push(("kube-apiserver", now)),
-            ("apiserver", _) if clause.starts_with("says ") => drop(self.written.set(part, clause, now)),
+            ("apiserver", _) if clause.starts_with("takes ") => {
+                self.latency = parse_duration(&clause["takes ".len()..])?
+            }
+            ("apiserver", "killed") => self.oom_kills.push(("kube-apiserver", now)),
+            ("apiserver", _) if clause.starts_with("says ") => drop(self.logs.set(component, clause, now)),
             ("apiserver", "no back-off") => self.back_off = None,
-            ("apiserver", _) if clause.starts_with("back-off ") => self.back_off = Some(back_off(clause, now)?),
+            ("apiserver", _) if clause.starts_with("back-off ") => self.back_off = Some(parse_back_off(clause, now)?),
             ("apiserver", _) if clause.starts_with("failing ") => {
                 self.failing.push(clause["failing ".len()..].to_owned());
             }
             ("apiserver", "well") => {
-                self.set_answer(&[ProbeKind::Apiserver], clause)?;
+                self.set_response(&[ProbeKind::Apiserver], clause)?;
                 self.failing.clear();
-                self.written.set(part, clause, now);
-                self.takes = ANSWER;
+                self.logs.set(component, clause, now);
+                self.latency = RESPONSE_LATENCY;
                 self.certificates.renew(TlsServer::Apiserver);
                 self.set_container(true);
             }
-            ("apiserver", _) => self.set_answer(&[ProbeKind::Apiserver], clause)?,
+            ("apiserver", _) => self.set_response(&[ProbeKind::Apiserver], clause)?,
             (kind, _) => {
                 let kind =
-                    ProbeKind::from_name(kind).ok_or_else(|| format!("no part and no probe is called {part}"))?;
-                self.set_answer(&[kind], clause)?;
+                    ProbeKind::from_name(kind).ok_or_else(|| format!("no part and no probe is called {component}"))?;
+                self.set_response(&[kind], clause)?;
             }
         }
         Ok(true)
     }
 
-    fn members(&self, world: &World) -> EtcdMembers {
+    fn members(&self, world: &ScenarioWorld) -> EtcdMembers {
         let address = |number: u64| format!("192.0.2.{number}");
         let peer = |address: String| vec![format!("https://{address}:2380")];
         let listed = world.nodes.values().filter(|node| !self.unlisted.contains(&node.number));
-        let own = listed.map(|node| EtcdMember {
+        let configured = listed.map(|node| EtcdMember {
             id: node.member_id,
             name: node.member_name.clone(),
             learner: node.learner,
-            peer_urls: peer(node.rare.peer_address.clone().unwrap_or_else(|| address(node.number))),
+            peer_urls: peer(node.edge_cases.peer_address.clone().unwrap_or_else(|| address(node.number))),
             ..EtcdMember::default()
         });
-        let strangers = (0..self.strangers).map(|number| EtcdMember {
+        let extra = (0..self.extra_voters).map(|number| EtcdMember {
             id: 100 + number,
             peer_urls: peer(address(100 + number)),
             ..EtcdMember::default()
         });
         EtcdMembers {
             cluster_id: self.cluster_id,
-            members: own.chain(strangers).collect(),
+            members: configured.chain(extra).collect(),
             probed_address: Some(address(self.number)),
         }
     }
 
-    /// Of every kind that belongs to this part of a node.
-    fn set_answers(&mut self, part: &str, clause: &str) -> Result<(), String> {
-        let kinds: Vec<_> = ProbeKind::ALL.into_iter().filter(|kind| kind.name().starts_with(part)).collect();
-        self.set_answer(&kinds, clause)
+    /// Sets the response for every probe kind of this component.
+    fn set_responses(&mut self, prefix: &str, clause: &str) -> Result<(), String> {
+        let kinds: Vec<_> = ProbeKind::ALL.into_iter().filter(|kind| kind.name().starts_with(prefix)).collect();
+        self.set_response(&kinds, clause)
     }
 
-    fn set_answer(&mut self, kinds: &[ProbeKind], clause: &str) -> Result<(), String> {
-        let answer = answer(clause)?;
+    fn set_response(&mut self, kinds: &[ProbeKind], clause: &str) -> Result<(), String> {
+        let response = parse_response(clause)?;
         for &kind in kinds {
-            match answer {
-                Answer::Well => drop(self.answers.remove(&kind)),
-                _ => drop(self.answers.insert(kind, answer.clone())),
+            match response {
+                SimResponse::Healthy => drop(self.responses.remove(&kind)),
+                _ => drop(self.responses.insert(kind, response.clone())),
             }
         }
         Ok(())
     }
 
-    pub(super) fn facts(&self, kind: ProbeKind, world: &World, sent: MonotonicTime) -> ProbeData {
+    pub(super) fn facts(&self, kind: ProbeKind, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
         match kind {
             ProbeKind::TalosServices => {
                 let service = |(id, state): (&&str, &String)| TalosService {
-                    last_event: self.rare.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
+                    last_event: self.edge_cases.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
                     was_healthy: !matches!(
-                        self.answers.get(&ProbeKind::EtcdStatus),
-                        Some(Answer::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
+                        self.responses.get(&ProbeKind::EtcdStatus),
+                        Some(SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
                     ),
                     id: (*id).to_owned(),
                     state: state.clone(),
-                    healthy: Some(state == "Running" && !self.rare.unhealthy.contains(*id)),
-                    ran_at: (*id == "kubelet").then(|| wall(self.kubelet_ran)),
+                    healthy: Some(state == "Running" && !self.edge_cases.unhealthy.contains(*id)),
+                    ran_at: (*id == "kubelet").then(|| wall_clock(self.kubelet_changed_at)),
                 };
                 let services = self.services.iter().map(service).collect();
                 ProbeData::TalosServices(TalosServices { version: "v1.13.2".to_owned(), services })
@@ -325,12 +335,12 @@ impl Node {
                     id: format!("container-{}", self.containers),
                     running: self.container_runs,
                 };
-                let others = [
+                let static_pods = [
                     ("kube-vip", self.kube_vip, 1),
                     ("kube-controller-manager", self.controller_manager, self.starts[0]),
                     ("kube-scheduler", self.scheduler, self.starts[1]),
                 ];
-                let other = |(name, running, starts): (&str, Option<bool>, u64)| {
+                let to_container = |(name, running, starts): (&str, Option<bool>, u64)| {
                     let (name, pod_uid, id) = (name.to_owned(), name.to_owned(), format!("{name}-{starts}"));
                     Some(PodContainer { pod: format!("kube-system/{name}"), name, pod_uid, id, running: running? })
                 };
@@ -340,41 +350,44 @@ impl Node {
                     running: true,
                     ..apiserver.clone()
                 };
-                let old = self.rare.old_container.then_some(old);
+                let old = self.edge_cases.old_container.then_some(old);
                 ProbeData::TalosContainers(
-                    std::iter::once(apiserver).chain(old).chain(others.into_iter().filter_map(other)).collect(),
+                    std::iter::once(apiserver)
+                        .chain(old)
+                        .chain(static_pods.into_iter().filter_map(to_container))
+                        .collect(),
                 )
             }
             ProbeKind::TalosKubeletLog => ProbeData::TalosKubeletLog(KubeletLog {
-                back_off: self.back_off.map(|(length, said)| CrashLoopBackOff {
+                back_off: self.back_off.map(|(length, logged_at)| CrashLoopBackOff {
                     length,
-                    first_logged_ago: sent.since(said),
+                    first_logged_ago: sent.since(logged_at),
                     last_logged_ago: Duration::from_secs(
-                        sent.since(said).as_secs() % self.written.syncs_every_s.unwrap_or(10),
+                        sent.since(logged_at).as_secs() % self.logs.syncs_every_s.unwrap_or(10),
                     ),
                 }),
-                ..self.written.of_the_pod(sent)
+                ..self.logs.kubelet_log(sent)
             }),
             ProbeKind::TalosDmesg => {
-                let kill = |(process, at): &(&str, MonotonicTime)| self.gauges.kill(process, sent.since(*at));
-                let oom_kills = self.kills.iter().map(kill).collect();
-                ProbeData::TalosDmesg(KernelLog { oom_kills, ..self.written.of_the_kernel(sent) })
+                let kill = |(process, at): &(&str, MonotonicTime)| self.metrics.oom_kill(process, sent.since(*at));
+                let oom_kills = self.oom_kills.iter().map(kill).collect();
+                ProbeData::TalosDmesg(KernelLog { oom_kills, ..self.logs.kernel_log(sent) })
             }
             ProbeKind::EtcdStatus => ProbeData::EtcdStatus(EtcdStatus {
                 cluster_id: self.cluster_id,
                 member_id: self.member_id,
-                leader: u64::from(self.leader && !world.quorum_lost) * world.leader(self.follows),
+                leader: u64::from(self.has_leader && !world.quorum_lost) * world.leader(self.follows),
                 term: self.term,
                 index: self.index,
                 applied_index: self.index,
-                db_size_bytes: (self.gauges.db_mib.1 * 1_048_576.0) as u64,
-                db_in_use_bytes: (self.gauges.db_mib.0 * 1_048_576.0) as u64,
-                errors: self.alarm.iter().map(|(alarm, of)| format!("memberID:{of} alarm:{alarm} ")).collect(),
+                db_size_bytes: (self.metrics.db_mib.1 * 1_048_576.0) as u64,
+                db_in_use_bytes: (self.metrics.db_mib.0 * 1_048_576.0) as u64,
+                errors: self.alarm.iter().map(|(alarm, member)| format!("memberID:{member} alarm:{alarm} ")).collect(),
                 learner: self.learner,
                 ..EtcdStatus::default()
             }),
             ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
-                ProbeData::EtcdRead { latency: ANSWER }
+                ProbeData::EtcdRead { latency: RESPONSE_LATENCY }
             }
             ProbeKind::Apiserver => {
                 let mut failing = self.failing.clone();
@@ -383,37 +396,39 @@ impl Node {
                 }
                 ProbeData::Apiserver(ApiserverStatus {
                     ready: failing.is_empty(),
-                    live: !self.rare.not_live,
+                    live: !self.edge_cases.not_live,
                     failing_checks: failing,
-                    latency: self.takes,
+                    latency: self.latency,
                     certificate_sha256: format!("certificate of {}", self.name),
-                    certificate_not_after: Some(self.certificates.end(TlsServer::Apiserver, sent)),
+                    certificate_not_after: Some(self.certificates.expiry(TlsServer::Apiserver, sent)),
                 })
             }
             ProbeKind::Vip => ProbeData::Vip(VipStatus { ready: true, ..VipStatus::default() }),
             ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
-            ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(leases::of_nodes(world.leases, sent)),
+            ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(leases::node_leases(world.leases, sent)),
             ProbeKind::EtcdLeaders => {
-                let all = || world.nodes.values();
+                let nodes = || world.nodes.values();
                 ProbeData::EtcdLeaders(LeaderLeases {
-                    scheduler: leases::of_part(
-                        all().map(|node| node.rare.renews("scheduler", (node.scheduler, node.ended[1]))),
+                    scheduler: leases::leader_lease_age(
+                        nodes().map(|node| node.edge_cases.renews("scheduler", (node.scheduler, node.changed_at[1]))),
                         sent,
                     ),
-                    controller_manager: leases::of_part(
-                        all().map(|node| {
-                            node.rare.renews("controller-manager", (node.controller_manager, node.ended[0]))
+                    controller_manager: leases::leader_lease_age(
+                        nodes().map(|node| {
+                            node.edge_cases.renews("controller-manager", (node.controller_manager, node.changed_at[0]))
                         }),
                         sent,
                     ),
                 })
             }
-            ProbeKind::EtcdMetrics => ProbeData::EtcdMetrics(Box::new(self.gauges.etcd(self.number == 1, sent))),
-            ProbeKind::TalosMachine => ProbeData::TalosMachine(Box::new(self.gauges.machine(sent))),
+            ProbeKind::EtcdMetrics => {
+                ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent)))
+            }
+            ProbeKind::TalosMachine => ProbeData::TalosMachine(Box::new(self.metrics.sample_machine(sent))),
             ProbeKind::TalosStage => ProbeData::TalosStage(self.stage.clone()),
-            ProbeKind::ClusterApi => ProbeData::ClusterApi(self.marks.clone()),
-            ProbeKind::TalosIdentity => ProbeData::TalosIdentity(self.address.says(&self.name, self.member_id)),
-            ProbeKind::Certificates => ProbeData::Certificates(self.certificates.shown(&self.name, sent)),
+            ProbeKind::ClusterApi => ProbeData::ClusterApi(self.cluster_api.clone()),
+            ProbeKind::TalosIdentity => ProbeData::TalosIdentity(self.address.identity(&self.name, self.member_id)),
+            ProbeKind::Certificates => ProbeData::Certificates(self.certificates.served(&self.name, sent)),
             _ => kind.empty_facts(),
         }
     }

@@ -5,31 +5,31 @@ use std::collections::BTreeSet;
 use defib_engine::saved::SavedState;
 use defib_engine::settings::OperatingMode;
 
-use super::Stage;
+use super::ScenarioRunner;
 
-impl Stage {
-    /// The same process goes on with other settings: `observe`, `ask` or `act`, `armed NAME…`, `other addresses`; or
-    /// `without the cluster`, until it reloads again.
+impl ScenarioRunner {
+    /// Reconfigures the running process: `observe`, `ask` or `act`, `armed NAME…`, `other addresses`, or `without the
+    /// cluster` until the next reload.
     pub(super) fn reload(&mut self, clauses: &str) -> Result<(), String> {
-        let (id, now) = (self.cluster.clone(), self.clocks());
-        let (mut moved, mut gone) = (BTreeSet::new(), false);
+        let (id, now) = (self.cluster.clone(), self.clock_reading());
+        let (mut moved, mut removed) = (BTreeSet::new(), false);
         for clause in clauses.split("; ") {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
                 ["observe"] => self.settings.mode = OperatingMode::Observe,
                 ["ask"] => self.settings.mode = OperatingMode::Ask,
                 ["act"] => self.settings.mode = OperatingMode::Act,
                 ["armed", names @ ..] => {
-                    let own = self.settings.clusters.entry(id.clone()).or_default();
-                    own.disallowed_reasons.clear();
-                    own.allowed_playbooks = names.iter().map(ToString::to_string).collect();
+                    let cluster = self.settings.clusters.entry(id.clone()).or_default();
+                    cluster.disallowed_reasons.clear();
+                    cluster.allowed_playbooks = names.iter().map(ToString::to_string).collect();
                 }
                 ["other", "addresses"] => drop(moved.insert(id.clone())),
-                ["without", "the", "cluster"] => gone = true,
+                ["without", "the", "cluster"] => removed = true,
                 _ => return Err(format!("a reload knows no `{clause}`")),
             }
         }
         let mut settings = self.settings.clone();
-        settings.clusters.retain(|_, _| !gone);
+        settings.clusters.retain(|_, _| !removed);
         self.fleet.reconfigure(&settings, (&SavedState::default(), now), &moved, now);
         self.drain()
     }

@@ -5,17 +5,17 @@ use defib::history::JournalHistory;
 use defib::journal::{NewRecord, RecordRow};
 use defib_engine::observation::{ProbeKind, ProbeRequirement};
 
-use super::Stage;
+use super::ScenarioRunner;
 
 /// The VIP of every scenario. The nodes have the addresses 192.0.2.1, 192.0.2.2 and so on.
 const VIP: &str = "192.0.2.100:6443";
 
-impl Stage {
+impl ScenarioRunner {
     /// Returns the lines of the status screen, each with the prefix `| `.
     pub(crate) fn screen(&self) -> Vec<String> {
         let watched = self.watched();
         let state = api::build_cluster_state(
-            StateContext::without_daemon(watched.text_context(self.settings.mode), self.clocks()),
+            StateContext::without_daemon(watched.text_context(self.settings.mode), self.clock_reading()),
             self.status(),
         );
         let as_stored = |(seq, row): (i64, &NewRecord)| RecordRow {
@@ -26,7 +26,7 @@ impl Stage {
             ..RecordRow::from_columns(0, 0, "", "", Default::default())
         };
         let rows: Vec<RecordRow> = (1..).zip(&self.rows).map(as_stored).collect();
-        let lines = defib::cli::status_screen(vec![state], Vec::new(), &JournalHistory::from_rows(&rows), "defib");
+        let lines = defib::cli::render_status(vec![state], Vec::new(), &JournalHistory::from_rows(&rows), "defib");
         lines.iter().flat_map(|line| line.split('\n')).map(|line| format!("| {line}")).collect()
     }
 

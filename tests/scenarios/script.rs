@@ -1,38 +1,37 @@
-//! A scenario file as its parts: what it is for, and its input lines, each with what the file says came out for it.
+//! A parsed scenario file: its opening comment, and its input lines, each followed by its expected output.
 //!
-//! Nothing is lost: the parts written one after the other are the file again, byte for byte.
+//! The round trip is lossless: the parts and the output, concatenated, reproduce the file byte for byte.
 
-/// One scenario file.
-pub(crate) struct Script {
+pub(crate) struct ScenarioScript {
     /// Everything before the first input line.
     pub(crate) opening: String,
     /// The input lines in order.
-    pub(crate) inputs: Vec<Input>,
+    pub(crate) inputs: Vec<ScenarioInput>,
 }
 
 /// One input line.
-pub(crate) struct Input {
+pub(crate) struct ScenarioInput {
     /// Its number in the file, from 1.
     pub(crate) line: usize,
-    /// What stands behind `> `.
-    pub(crate) words: String,
-    /// The comments and blank lines that follow what came out for it, up to the next input line.
+    /// The text after `> `.
+    pub(crate) command: String,
+    /// The comments and blank lines after its output, up to the next input line.
     pub(crate) trailing: Vec<String>,
 }
 
-impl Script {
-    /// Takes a file apart.
+impl ScenarioScript {
+    /// Parses a scenario file.
     ///
     /// # Errors
-    /// It does not open with a sentence of purpose, or holds no input line.
-    pub(crate) fn read(text: &str) -> Result<Script, String> {
-        let mut script = Script { opening: String::new(), inputs: Vec::new() };
+    /// The file does not start with a comment that states its purpose, or has no input line.
+    pub(crate) fn parse(text: &str) -> Result<ScenarioScript, String> {
+        let mut script = ScenarioScript { opening: String::new(), inputs: Vec::new() };
         for (index, line) in text.lines().enumerate() {
-            if let Some(words) = line.strip_prefix("> ") {
-                let input = Input { line: index + 1, words: words.trim().to_owned(), trailing: Vec::new() };
+            if let Some(command) = line.strip_prefix("> ") {
+                let input = ScenarioInput { line: index + 1, command: command.trim().to_owned(), trailing: Vec::new() };
                 script.inputs.push(input);
             } else if let Some(input) = script.inputs.last_mut() {
-                // What came out before is not read: the file as a whole is compared.
+                // The recorded output is not parsed: the whole file is compared.
                 if line.is_empty() || line.starts_with('#') {
                     input.trailing.push(line.to_owned());
                 }
@@ -50,12 +49,12 @@ impl Script {
         Ok(script)
     }
 
-    /// The file with what came out for each input line, in order.
+    /// Returns the file's text with `output` after each input line.
     pub(crate) fn with_output(&self, output: &[Vec<String>]) -> String {
         let mut text = self.opening.clone();
         for (input, lines) in self.inputs.iter().zip(output) {
-            let given = std::iter::once(format!("> {}", input.words));
-            for line in given.chain(lines.iter().cloned()).chain(input.trailing.iter().cloned()) {
+            let input_line = std::iter::once(format!("> {}", input.command));
+            for line in input_line.chain(lines.iter().cloned()).chain(input.trailing.iter().cloned()) {
                 text.push_str(&line);
                 text.push('\n');
             }

@@ -1,7 +1,6 @@
-//! What must hold of each step on a virtual machine, by what its hypervisor could tell before it.
+//! Invariants for steps on a VM, based on what the hypervisor could report beforehand.
 //!
-//! Part of [`invariants`](crate::invariants), which names them. Left out: what holds of every step, whatever it is done
-//! to.
+//! Part of [`invariants`](crate::invariants), which lists them and checks those that apply to every step.
 
 use defib_engine::action::{Action, ActionClass, PRIORITY_CPU_UNITS, VmOperation};
 use defib_engine::time::MonotonicTime;
@@ -9,127 +8,137 @@ use defib_model::ClusterModel;
 use defib_model::node::MachineState;
 use defib_model::world::SimulatedStep;
 
-use crate::invariants::{CLEARED_WITHIN, KNOWN_WITHIN, Violation};
+use crate::invariants::{CLEAR_LAG, DETECTION_LAG, InvariantViolation};
 
-/// A node's virtual machine right before a step.
+/// The state of a node's VM just before a step. Each `Option` holds the time since when its condition is true.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Beneath {
-    /// Its hypervisor halted it.
-    pub(crate) halted: bool,
-    /// What is on it runs.
-    runs: Option<MonotonicTime>,
-    /// It is locked.
-    locked: Option<MonotonicTime>,
-    /// Its hypervisor halted it for a disk error.
-    disk_failed: Option<MonotonicTime>,
-    /// A person stopped it, and that was there to be seen.
-    stopped_on_purpose: Option<MonotonicTime>,
-    /// A person has it shut itself down, and its Talos says so to us.
-    leaving: Option<MonotonicTime>,
-    /// The same was said for long enough, and it has not run since.
-    left: bool,
-    /// No reset helps it: it stands still, its QEMU hangs, or it waits for its host.
-    beyond_reset: Option<MonotonicTime>,
-    /// When it last waited for its host.
-    short: Option<MonotonicTime>,
-    share: Share,
+pub(crate) struct VmInvariantState {
+    /// The hypervisor paused the VM.
+    pub(crate) paused: bool,
+    /// The guest is executing.
+    running_since: Option<MonotonicTime>,
+    locked_since: Option<MonotonicTime>,
+    /// The hypervisor paused the VM because of a disk error.
+    disk_failed_since: Option<MonotonicTime>,
+    /// An operator stopped the VM in a way that defib could observe.
+    stopped_by_operator_since: Option<MonotonicTime>,
+    /// An operator is shutting the guest down, and Talos reports that to defib.
+    shutting_down_since: Option<MonotonicTime>,
+    /// The shutdown was reported for long enough, and the guest has not run since.
+    shutdown_observed: bool,
+    /// A reset cannot help: the VM is paused, its QEMU hangs, or its host starves it of CPU.
+    reset_useless_since: Option<MonotonicTime>,
+    last_starved_at: Option<MonotonicTime>,
+    cpu_share: CpuShareState,
 }
 
-/// What became of its share of the host's processors.
+/// The history of a VM's CPU share.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Share {
-    /// This program has not changed it.
+enum CpuShareState {
+    /// defib has not changed it.
     #[default]
     Untouched,
-    /// It was told to raise it.
-    Asked,
-    /// It has raised it.
+    /// defib has started a step to raise it.
+    RaiseRequested,
     Raised,
-    /// And a person lowered it.
+    /// An operator lowered it after defib raised it.
     Lowered,
 }
 
-impl Beneath {
-    /// The machine as it is now, given how it was.
-    pub(crate) fn look(model: &ClusterModel, name: &String, earlier: Option<&Beneath>, now: MonotonicTime) -> Beneath {
+impl VmInvariantState {
+    /// Returns the VM's current state, given the previous one.
+    pub(crate) fn observe(
+        model: &ClusterModel,
+        name: &String,
+        earlier: Option<&VmInvariantState>,
+        now: MonotonicTime,
+    ) -> VmInvariantState {
         let earlier = earlier.copied().unwrap_or_default();
-        let guest = model.hypervisor.as_ref().and_then(|beneath| beneath.guests.get(name));
+        let guest = model.hypervisor.as_ref().and_then(|hypervisor| hypervisor.guests.get(name));
         let (Some(node), Some(guest)) = (model.nodes.get(name), guest) else { return earlier };
-        let since = |holds: bool, earlier: Option<MonotonicTime>| holds.then(|| earlier.unwrap_or(now));
-        let reached = !model.isolated && !model.hidden.contains(name) && model.resolve(name) == name;
-        let leaves = node.faults.shuts_down_at.is_some();
-        let says_so = leaves && node.is_up() && reached && !node.faults.rejects_credentials;
-        let leaving = since(says_so, earlier.leaving);
-        let left = (earlier.left && !node.is_up()) || lasts(leaving, now);
-        let seen = !guest.stopped_from_inside || left;
-        let (halted, off) = (node.machine == MachineState::Paused, node.machine == MachineState::Off);
-        let still = halted || node.machine == MachineState::DiskFailed;
-        Beneath {
-            halted,
-            runs: since(node.is_up(), earlier.runs),
-            locked: since(guest.lock.is_some(), earlier.locked),
-            disk_failed: since(node.machine == MachineState::DiskFailed, earlier.disk_failed),
-            stopped_on_purpose: since(off && guest.stopped_on_purpose && seen, earlier.stopped_on_purpose),
-            leaving,
-            left,
-            beyond_reset: since(still || guest.qemu_hung || node.faults.host_contended, earlier.beyond_reset),
-            short: if node.faults.host_contended { Some(now) } else { earlier.short },
-            share: match earlier.share {
-                Share::Asked if guest.cpu_units >= PRIORITY_CPU_UNITS => Share::Raised,
-                Share::Raised if guest.cpu_units < PRIORITY_CPU_UNITS => Share::Lowered,
-                other => other,
+        let since = |condition: bool, earlier: Option<MonotonicTime>| condition.then(|| earlier.unwrap_or(now));
+        let reachable = !model.isolated && !model.hidden.contains(name) && model.resolve(name) == name;
+        let shutting_down = node.faults.shuts_down_at.is_some();
+        let reports_shutdown = shutting_down && node.is_up() && reachable && !node.faults.rejects_credentials;
+        let shutting_down_since = since(reports_shutdown, earlier.shutting_down_since);
+        let shutdown_observed = (earlier.shutdown_observed && !node.is_up()) || must_be_known(shutting_down_since, now);
+        let observable = !guest.stopped_from_inside || shutdown_observed;
+        let (paused, off) = (node.machine == MachineState::Paused, node.machine == MachineState::Off);
+        let frozen = paused || node.machine == MachineState::DiskFailed;
+        VmInvariantState {
+            paused,
+            running_since: since(node.is_up(), earlier.running_since),
+            locked_since: since(guest.lock.is_some(), earlier.locked_since),
+            disk_failed_since: since(node.machine == MachineState::DiskFailed, earlier.disk_failed_since),
+            stopped_by_operator_since: since(
+                off && guest.stopped_on_purpose && observable,
+                earlier.stopped_by_operator_since,
+            ),
+            shutting_down_since,
+            shutdown_observed,
+            reset_useless_since: since(
+                frozen || guest.qemu_hung || node.faults.host_contended,
+                earlier.reset_useless_since,
+            ),
+            last_starved_at: if node.faults.host_contended { Some(now) } else { earlier.last_starved_at },
+            cpu_share: match earlier.cpu_share {
+                CpuShareState::RaiseRequested if guest.cpu_units >= PRIORITY_CPU_UNITS => CpuShareState::Raised,
+                CpuShareState::Raised if guest.cpu_units < PRIORITY_CPU_UNITS => CpuShareState::Lowered,
+                unchanged => unchanged,
             },
         }
     }
 
-    /// What a step violates.
-    pub(crate) fn judge(&self, deed: &SimulatedStep, now: MonotonicTime) -> Vec<Violation> {
-        let vm = match deed.action {
-            Action::Vm { operation: deed, .. } => Some(deed),
+    /// Returns the invariants that a step violates.
+    pub(crate) fn check_step(&self, step: &SimulatedStep, now: MonotonicTime) -> Vec<InvariantViolation> {
+        let operation = match step.action {
+            Action::Vm { operation, .. } => Some(operation),
             _ => None,
         };
-        let mut found: Vec<Violation> = Vec::new();
-        let touches = vm.is_some() || deed.action.class() >= ActionClass::Disruptive;
-        if lasts(self.locked, now) && touches && vm != Some(VmOperation::Resume) {
-            found.push(("unlocked", format!("{} while a backup has {} in hand", deed.id, deed.node)));
+        let mut violations: Vec<InvariantViolation> = Vec::new();
+        let is_intrusive = operation.is_some() || step.action.class() >= ActionClass::Disruptive;
+        if must_be_known(self.locked_since, now) && is_intrusive && operation != Some(VmOperation::Resume) {
+            violations.push(("unlocked", format!("{} while a backup has {} in hand", step.id, step.node)));
         }
-        if vm == Some(VmOperation::Resume) && lasts(self.disk_failed, now) {
-            found.push(("resume-what-waits", format!("{} though the disk of {} fails", deed.id, deed.node)));
+        if operation == Some(VmOperation::Resume) && must_be_known(self.disk_failed_since, now) {
+            violations.push(("resume-what-waits", format!("{} though the disk of {} fails", step.id, step.node)));
         }
-        if vm == Some(VmOperation::Start) && lasts(self.stopped_on_purpose, now) {
-            found.push(("left-stopped", format!("{} though a person stopped {}", deed.id, deed.node)));
+        if operation == Some(VmOperation::Start) && must_be_known(self.stopped_by_operator_since, now) {
+            violations.push(("left-stopped", format!("{} though a person stopped {}", step.id, step.node)));
         }
-        if vm == Some(VmOperation::Reset) && self.runs.is_some_and(|since| now.since(since) > CLEARED_WITHIN) {
-            found.push(("reset-what-hangs", format!("{} while what is on {} runs", deed.id, deed.node)));
+        if operation == Some(VmOperation::Reset) && self.running_since.is_some_and(|since| now.since(since) > CLEAR_LAG)
+        {
+            violations.push(("reset-what-hangs", format!("{} while what is on {} runs", step.id, step.node)));
         }
-        if vm == Some(VmOperation::Reset) && lasts(self.beyond_reset, now) {
-            found.push(("reset-what-hangs", format!("{} though no reset helps {}", deed.id, deed.node)));
+        if operation == Some(VmOperation::Reset) && must_be_known(self.reset_useless_since, now) {
+            violations.push(("reset-what-hangs", format!("{} though no reset helps {}", step.id, step.node)));
         }
-        if vm == Some(VmOperation::Prioritise) {
-            if self.short.is_none_or(|short| now.since(short) > CLEARED_WITHIN) {
-                found.push(("healthy-left-alone", format!("{} while {} has its time", deed.id, deed.node)));
+        if operation == Some(VmOperation::Prioritise) {
+            if self.last_starved_at.is_none_or(|starved_at| now.since(starved_at) > CLEAR_LAG) {
+                violations.push(("healthy-left-alone", format!("{} while {} has its time", step.id, step.node)));
             }
-            if self.share == Share::Lowered {
-                found.push(("share-left-alone", format!("{} though a person lowered that of {}", deed.id, deed.node)));
+            if self.cpu_share == CpuShareState::Lowered {
+                violations
+                    .push(("share-left-alone", format!("{} though a person lowered that of {}", step.id, step.node)));
             }
         }
-        found
+        violations
     }
 
-    /// A step was started: what it does to the machine is seen later.
-    pub(crate) fn started(&mut self, deed: &SimulatedStep) {
-        if prioritises(deed) && self.share == Share::Untouched {
-            self.share = Share::Asked;
+    /// Records the start of a step. Its effect on the VM is observed later.
+    pub(crate) fn on_step_started(&mut self, step: &SimulatedStep) {
+        if raises_cpu_share(step) && self.cpu_share == CpuShareState::Untouched {
+            self.cpu_share = CpuShareState::RaiseRequested;
         }
     }
 }
 
-/// It gives a machine a larger share of its host, and touches nothing that runs.
-pub(crate) fn prioritises(deed: &SimulatedStep) -> bool {
-    matches!(deed.action, Action::Vm { operation: VmOperation::Prioritise, .. })
+/// Returns whether the step raises a VM's CPU share, which disturbs nothing that is running.
+pub(crate) fn raises_cpu_share(step: &SimulatedStep) -> bool {
+    matches!(step.action, Action::Vm { operation: VmOperation::Prioritise, .. })
 }
 
-/// It was so for long enough that the program must know it.
-fn lasts(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
-    since.is_some_and(|since| now.since(since) > KNOWN_WITHIN)
+/// Returns whether a condition has lasted long enough that defib must know it.
+fn must_be_known(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+    since.is_some_and(|since| now.since(since) > DETECTION_LAG)
 }

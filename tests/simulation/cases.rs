@@ -1,7 +1,7 @@
-//! What a test run plays, case by case.
+//! The simulation's test cases.
 //!
-//! Every commit plays the same seeds. Where `SEEDS=n` is asked for, the clock chooses n seeds instead, the program
-//! is killed over every write, and no guard is left out.
+//! Every commit runs the same seeds. With `SEEDS=n`, the clock chooses n seeds instead, defib is killed at every write,
+//! and no guard is disabled.
 
 use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -11,73 +11,74 @@ use defib::journal::recording::Recording;
 use defib_engine::check::{GUARDS, GuardSet};
 use libtest_mimic::{Failed, Trial};
 
-use crate::play::{Crash, Side, Which};
-use crate::tally::Tally;
-use crate::{LEFT_OUT_WITHIN, first_violation, many, on_every_core, play, play_crashing, play_recorded, told};
+use crate::play::{CrashPoint, CrashWrite, WriteSide};
+use crate::tally::SimulationStats;
+use crate::{
+    MAX_GUARD_SEARCH_SEEDS, first_violation, play, report_guard_result, run_parallel, run_seed_recorded,
+    run_seed_with_crash, run_seeds,
+};
 
-/// Seeds that find something where a guard is left out, and some that once found something with all of them. A change
-/// of what is drawn makes other plays of them: whoever changes it looks for others.
-const ONCE_FOUND: [u64; 20] = [
-    // authority: a run by itself in mode observe.
+/// Seeds that find a violation when a guard is disabled, and some that once found one with all guards. Changing the
+/// random draws changes these runs; whoever does so must find new seeds.
+const REGRESSION_SEEDS: [u64; 20] = [
+    // authority: an automatic run in observe mode.
     1,
     // quorum: a step though no member has served for long.
     7,
     // budget: a node again within its cooldown.
     8,
-    // undisturbed: a machine is started that a person stopped.
+    // undisturbed: a machine that an operator stopped is started.
     9,
-    // one-at-a-time: a run while one of a program that was killed may be under way; no-harm: a run though a voter fell
-    // after one.
+    // one-at-a-time: a run while one from a killed process may be in progress; no-harm: a run although a voter failed
+    // after an earlier one.
     11,
     // service: the only ready API server is taken down.
     16,
     // two-views: a machine is taken down while all of it works.
     17,
-    // Six steps of playbooks that wait for nothing; with fewer kinds of faults to draw from, one for a finding seen no
-    // more.
+    // Six steps of playbooks without a delay; with fewer fault kinds to draw from, one for a finding that is no longer
+    // observed.
     23,
     // not-isolated: a step while most machines are hidden.
     59,
     // identity: a kubelet is started at the address of another node.
     90,
-    // A runtime that hangs: a playbook for its kubelet came first, failed twice, and put the boot off.
+    // A hung runtime: a kubelet playbook ran first, failed twice, and delayed the reboot.
     178,
-    // fresh: kube-vip is restarted though the virtual address is served, by answers that are too old.
+    // fresh: kube-vip is restarted on stale observations although the VIP is served.
     202,
-    // What swallows the holder's answers on our way looks like a lost VIP: kube-vip is restarted on others than the
-    // holder.
+    // Dropped responses from the VIP holder look like a lost VIP: kube-vip is restarted on nodes other than the holder.
     1_796_113_342_000_000,
-    // A pause counts from the word, not from when the journal answered.
+    // A pause counts from the command, not from the journal's acknowledgement.
     1_796_116_069_001_110,
-    // Pods that only a boot brings back: it waits for its cooldown after the restart that did not help.
+    // Pods that only a reboot restores: the reboot waits for its cooldown after the restart that did not help.
     1_796_113_342_000_210,
-    // A person stops a kubelet that hung while a restart of ours was cut off: the model called it ended at once.
+    // An operator stops a hung kubelet after defib's restart was interrupted: the model reported it as exited at once.
     220_604_502_925_217,
     // Defib is cut off for a second, and forgets that no kubelet can write.
     1_797_789_534_000_557,
-    // A boot starts a kubelet that a restart of ours had left stopped: the model forgot that, and never started it.
+    // A reboot starts a kubelet that defib's restart had left stopped: the model forgot that, and never started it.
     1_797_830_450_000_031,
-    // The only member of etcd ends in the moment in which a kubelet is restarted.
+    // The only etcd member exits at the moment a kubelet is restarted.
     1_797_791_792_000_492,
-    // A person stops another machine after a repair: that is no harm. Then a third member falls, and that is.
+    // An operator stops another machine after a repair, which is no harm. Then a third member fails, which is.
     1_798_171_345_000_458,
 ];
-/// These recover (a reboot; a kubelet's restart), and die over their writes.
-const CRASHED: [u64; 2] = [49, 29];
+/// Seeds that recover (by a reboot and by a kubelet restart), used for crashing at writes.
+const CRASH_SEEDS: [u64; 2] = [49, 29];
 /// This one restarts a kubelet, and nothing else.
-const LOST_CALLER: u64 = 29;
-/// One write in so many is the program's last. `make nightly` tries every write.
-const CRASHES_EVERY: u64 = 8;
-/// What is recorded of these is replayed; the last begins in the middle.
-const RECORDED: [u64; 9] = [1, 2, 3, 4, 5, 6, 7, 8, 20];
-/// These are played twice.
-const TWICE: [u64; 3] = [1, 7, 49];
-/// A test run plays [`SEEDS`] seeds from this one on. No other case uses them.
+const LOST_CALLER_SEED: u64 = 29;
+/// defib crashes at one in this many writes. `make nightly` tries every write.
+const CRASH_STRIDE: u64 = 8;
+/// Seeds whose recordings are replayed; the last one's recording starts mid-run.
+const REPLAY_SEEDS: [u64; 9] = [1, 2, 3, 4, 5, 6, 7, 8, 20];
+const DETERMINISM_SEEDS: [u64; 3] = [1, 7, 49];
+/// A test run plays [`SEED_COUNT`] seeds from this one on. No other case uses them.
 const FIRST_SEED: u64 = 1_000_000;
-const SEEDS: u64 = 20;
-/// From which seed on to look for one that misses a guard: so the test is short. Where none stands here, from the
-/// first.
-const MISSED_FROM: [(&str, u64); 11] = [
+const SEED_COUNT: u64 = 20;
+/// Per guard, the seed from which to search for a violation without it, to keep the test short. Unlisted guards start
+/// at the first seed.
+const GUARD_START_SEEDS: [(&str, u64); 11] = [
     ("fresh", 388),
     ("not-isolated", 59),
     ("identity", 90),
@@ -91,149 +92,161 @@ const MISSED_FROM: [(&str, u64); 11] = [
     ("budget", 8),
 ];
 
-/// Every case, in its order; `count` seeds that the clock chooses, or else the fixed ones.
-pub(crate) fn all(count: Option<u64>) -> Vec<Trial> {
-    let first = if count.is_some() { clock() } else { FIRST_SEED };
-    let every = if count.is_some() { 1 } else { CRASHES_EVERY };
-    let chosen = first..first + count.unwrap_or(SEEDS);
+/// Returns all test cases, with `count` clock-chosen seeds or else the fixed ones.
+pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
+    let first = if count.is_some() { seed_from_clock() } else { FIRST_SEED };
+    let stride = if count.is_some() { 1 } else { CRASH_STRIDE };
+    let chosen = first..first + count.unwrap_or(SEED_COUNT);
     let mut cases = vec![
-        Trial::test("seeds::that_once_found_something", || plays_well(&ONCE_FOUND, 0..0)),
-        Trial::test("seeds::chosen", move || plays_well(&[], chosen)),
-        Trial::test("crash::a_restart_that_lost_its_caller_is_made_good", lost_callers_are_made_good),
-        Trial::test("replay::recordings_tell_the_same", recordings_tell_the_same),
-        Trial::test("roots::name_the_planted_fault", crate::roots::name_the_planted_fault),
+        Trial::test("seeds::that_once_found_something", || check_seeds(&REGRESSION_SEEDS, 0..0)),
+        Trial::test("seeds::chosen", move || check_seeds(&[], chosen)),
+        Trial::test("crash::a_restart_that_lost_its_caller_is_made_good", check_interrupted_restart_is_repaired),
+        Trial::test("replay::recordings_tell_the_same", check_recordings_replay),
+        Trial::test("roots::name_the_planted_fault", crate::roots::check_root_cause_accuracy),
     ];
-    cases.extend(CRASHED.map(|seed| {
+    cases.extend(CRASH_SEEDS.map(|seed| {
         let name = format!("crash::any_write_may_be_the_last_of_seed_{seed}");
-        Trial::test(name, move || any_write_may_be_the_last(seed, first, every))
+        Trial::test(name, move || check_crash_at_any_write(seed, first, stride))
     }));
-    cases.extend(TWICE.map(|seed| {
-        Trial::test(format!("replay::seed_{seed}_tells_the_same_twice"), move || tells_the_same_twice(seed))
-    }));
-    cases.push(Trial::test("replay::the_first_chosen_tells_the_same_twice", move || tells_the_same_twice(first)));
+    cases.extend(
+        DETERMINISM_SEEDS.map(|seed| {
+            Trial::test(format!("replay::seed_{seed}_tells_the_same_twice"), move || check_determinism(seed))
+        }),
+    );
+    cases.push(Trial::test("replay::the_first_chosen_tells_the_same_twice", move || check_determinism(first)));
     if count.is_none() {
         let guards = GUARDS.iter().map(|guard| guard.name);
-        cases.extend(guards.map(|name| Trial::test(format!("without::{name}"), move || is_missed(name))));
+        cases.extend(guards.map(|name| Trial::test(format!("without::{name}"), move || check_guard_is_needed(name))));
     }
     cases
 }
 
-/// Seeds that no run before had.
-fn clock() -> u64 {
+/// Returns a first seed that no earlier run has used.
+fn seed_from_clock() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()) * 1_000_000
 }
 
-/// Nothing is violated, and everything is repaired in the end.
-fn plays_well(found: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
-    let began = Instant::now();
+/// Checks that no invariant is violated and that everything is repaired in the end.
+fn check_seeds(regressions: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
+    let started = Instant::now();
     println!(
         "{} seeds from {}, and {} that once found something",
         chosen.end - chosen.start,
         chosen.start,
-        found.len()
+        regressions.len()
     );
-    let tally = many(found, chosen, GuardSet::default());
-    tally.report(began.elapsed(), &[]);
+    let tally = run_seeds(regressions, chosen, GuardSet::default());
+    tally.print_report(started.elapsed(), &[]);
     let text = "an invariant was violated, or something was left unrepaired: see above; SEED=n make simulate tells one's story";
-    if tally.is_well() { Ok(()) } else { Err(text.into()) }
+    if tally.has_passed() { Ok(()) } else { Err(text.into()) }
 }
 
 /// Without this guard, some seed violates an invariant that it does not violate with every guard.
-fn is_missed(name: &str) -> Result<(), Failed> {
-    let from = MISSED_FROM.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
-    let first = GuardSet::all_but(name).and_then(|guards| first_violation(guards, from, LEFT_OUT_WITHIN).0);
-    told(name, first.as_ref()).map(|_| ()).ok_or_else(|| format!("nothing shows that {name} is needed").into())
+fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
+    let from = GUARD_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
+    let first = GuardSet::all_but(name).and_then(|guards| first_violation(guards, from, MAX_GUARD_SEARCH_SEEDS).0);
+    report_guard_result(name, first.as_ref())
+        .map(|_| ())
+        .ok_or_else(|| format!("nothing shows that {name} is needed").into())
 }
 
-/// A seed that is played twice happens twice, word by word.
-fn tells_the_same_twice(seed: u64) -> Result<(), Failed> {
+/// Checks that running a seed twice gives identical traces.
+fn check_determinism(seed: u64) -> Result<(), Failed> {
     let trace = || {
-        let mut tally = Tally { trace: Some(Vec::new()), ..Tally::default() };
-        play(seed, GuardSet::default(), &mut tally, false);
+        let mut tally = SimulationStats { trace: Some(Vec::new()), ..SimulationStats::default() };
+        run_seed(seed, GuardSet::default(), &mut tally, false);
         tally.trace.unwrap_or_default()
     };
-    let (once, again) = std::thread::scope(|scope| {
-        let other = scope.spawn(trace);
-        (trace(), other.join().unwrap_or_default())
+    let (first_trace, second_trace) = std::thread::scope(|scope| {
+        let handle = scope.spawn(trace);
+        (trace(), handle.join().unwrap_or_default())
     });
-    let differs = once.iter().zip(&again).find(|(one, other)| one != other);
-    if differs.is_some() || once.len() != again.len() || once.is_empty() {
-        return Err(format!("SEED={seed} tells {} and {} entries: {differs:?}", once.len(), again.len()).into());
+    let mismatch = first_trace.iter().zip(&second_trace).find(|(left, right)| left != right);
+    if mismatch.is_some() || first_trace.len() != second_trace.len() || first_trace.is_empty() {
+        return Err(format!(
+            "SEED={seed} tells {} and {} entries: {mismatch:?}",
+            first_trace.len(),
+            second_trace.len()
+        )
+        .into());
     }
-    println!("SEED={seed} played twice: the same {} entries", once.len());
+    println!("SEED={seed} played twice: the same {} entries", first_trace.len());
     Ok(())
 }
 
-/// Every recording of these seeds, led through a fresh engine, tells the same: action by action where it begins in the
-/// middle, row by row where it begins with the program.
-fn recordings_tell_the_same() -> Result<(), Failed> {
-    let (mut files, mut middle, mut rows, mut actions, mut same) = (0, 0, 0, 0, true);
-    for seed in RECORDED {
-        let folder = tempfile::tempdir()?;
-        play_recorded(seed, GuardSet::default(), &mut Tally::default(), false, Some(folder.path()));
-        let entries = std::fs::read_dir(folder.path()).into_iter().flatten().flatten();
+/// Checks that a fresh engine reproduces every recording of these seeds: action by action if it starts mid-run, row by
+/// row if it starts with the process.
+fn check_recordings_replay() -> Result<(), Failed> {
+    let (mut files, mut mid_run, mut rows, mut actions, mut all_match) = (0, 0, 0, 0, true);
+    for seed in REPLAY_SEEDS {
+        let dir = tempfile::tempdir()?;
+        run_seed_recorded(seed, GuardSet::default(), &mut SimulationStats::default(), false, Some(dir.path()));
+        let entries = std::fs::read_dir(dir.path()).into_iter().flatten().flatten();
         for path in entries.map(|entry| entry.path()) {
             let replayed = Recording::read(&path).map_err(|error| error.to_string()).and_then(|recording| {
                 let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
                 let playbooks =
                     defib::playbook::load_recorded(&texts, None).map_err(|problems| problems.to_string())?;
-                let settings = replay::settings(&recording.header, playbooks);
-                let played = replay::play(&recording, &settings, &settings);
-                Ok((recording.header.from_start, played))
+                let settings = replay::recorded_settings(&recording.header, playbooks);
+                let result = replay::replay_recording(&recording, &settings, &settings);
+                Ok((recording.header.from_start, result))
             });
             match replayed {
-                Ok((from_start, played))
-                    if played.differs.is_none() && !(from_start && played.row_differs.is_some()) =>
+                Ok((from_start, result))
+                    if result.action_diff.is_none() && !(from_start && result.row_diff.is_some()) =>
                 {
-                    (files, middle) = (files + 1, middle + usize::from(!from_start));
-                    (rows, actions) = (rows + played.rows, actions + played.same.len());
+                    (files, mid_run) = (files + 1, mid_run + usize::from(!from_start));
+                    (rows, actions) = (rows + result.matching_rows, actions + result.matching_actions.len());
                 }
-                other => {
-                    println!("NOT REPLAYED: SEED={seed} {}: {other:?}", path.display());
-                    same = false;
+                failure => {
+                    println!("NOT REPLAYED: SEED={seed} {}: {failure:?}", path.display());
+                    all_match = false;
                 }
             }
         }
     }
-    println!("{files} recordings replayed, {middle} from the middle: {actions} actions and {rows} rows are the same");
-    if same && actions > 0 && middle > 0 { Ok(()) } else { Err("see above".into()) }
+    println!("{files} recordings replayed, {mid_run} from the middle: {actions} actions and {rows} rows are the same");
+    if all_match && actions > 0 && mid_run > 0 { Ok(()) } else { Err("see above".into()) }
 }
-/// The program dies over the writes of a play in turn, before each is on the disk and after: over one in `every`, from
-/// one of the first that `chosen` gives.
-fn any_write_may_be_the_last(seed: u64, chosen: u64, every: u64) -> Result<(), Failed> {
-    let play = |crash, tally: &mut Tally| play_crashing(seed, GuardSet::default(), tally, false, None, crash);
-    let mut alone = Tally::default();
-    let writes = play(None, &mut alone);
-    let from = chosen % every;
-    let crashes =
-        (from..writes).step_by(every as usize).flat_map(|write| [Side::Before, Side::After].map(|side| (write, side)));
-    let whole = on_every_core(crashes, |(write, side), tally| {
-        let mut own = Tally::default();
-        play(Some(Crash::Write(Which::Any(write), side)), &mut own);
-        let found = own.violations.iter().map(|(_, at, (name, text))| format!("{name} at {} ms: {text}", at.0));
-        for text in found.chain(own.unrepaired.iter().map(|(_, text)| text.clone())) {
+/// Crashes defib just before and just after every `stride`th write of a run. `offset_seed` selects the offset.
+fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<(), Failed> {
+    let play =
+        |crash, tally: &mut SimulationStats| run_seed_with_crash(seed, GuardSet::default(), tally, false, None, crash);
+    let mut baseline = SimulationStats::default();
+    let writes = play(None, &mut baseline);
+    let from = offset_seed % stride;
+    let crashes = (from..writes)
+        .step_by(stride as usize)
+        .flat_map(|write| [WriteSide::Before, WriteSide::After].map(|side| (write, side)));
+    let total = run_parallel(crashes, |(write, side), tally| {
+        let mut run_tally = SimulationStats::default();
+        play(Some(CrashPoint::Write(CrashWrite::AfterWrites(write), side)), &mut run_tally);
+        let violations =
+            run_tally.violations.iter().map(|(_, at, (name, text))| format!("{name} at {} ms: {text}", at.0));
+        for text in violations.chain(run_tally.unrepaired.iter().map(|(_, text)| text.clone())) {
             println!("SEED={seed}, killed {side:?} write {write}: {text}");
         }
-        tally.add(own);
+        tally.merge(run_tally);
     });
     println!(
-        "SEED={seed}: killed {} times, at one in {every} of {writes} writes from {from}; {:?}",
-        whole.kills, whole.actions
+        "SEED={seed}: killed {} times, at one in {stride} of {writes} writes from {from}; {:?}",
+        total.kills, total.actions
     );
-    let killed = whole.kills > 0 && whole.kills >= writes / CRASHES_EVERY * 2;
-    let acted = !alone.actions.is_empty() && alone.actions.keys().all(|one| whole.actions.contains_key(one));
-    if killed && acted && whole.is_well() { Ok(()) } else { Err("see above".into()) }
+    let killed = total.kills > 0 && total.kills >= writes / CRASH_STRIDE * 2;
+    let acted =
+        !baseline.actions.is_empty() && baseline.actions.keys().all(|action| total.actions.contains_key(action));
+    if killed && acted && total.has_passed() { Ok(()) } else { Err("see above".into()) }
 }
 
-/// A kubelet's restart loses its caller, which is killed or cut off: Talos leaves the kubelet stopped, and it is
-/// started again.
-fn lost_callers_are_made_good() -> Result<(), Failed> {
-    for crash in [Crash::AfterStep, Crash::Caller] {
-        let mut tally = Tally::default();
-        play_crashing(LOST_CALLER, GuardSet::default(), &mut tally, false, None, Some(crash));
+/// Checks that a kubelet is started again after Talos left it stopped, because the caller of its restart was killed or
+/// disconnected.
+fn check_interrupted_restart_is_repaired() -> Result<(), Failed> {
+    for crash in [CrashPoint::AfterStep, CrashPoint::LostCaller] {
+        let mut tally = SimulationStats::default();
+        run_seed_with_crash(LOST_CALLER_SEED, GuardSet::default(), &mut tally, false, None, Some(crash));
         let repairs = tally.runs.get("repair").copied().unwrap_or_default();
-        println!("SEED={LOST_CALLER}: a restart lost its caller ({crash:?}): {repairs} repairs");
-        if repairs != 1 || !tally.is_well() {
+        println!("SEED={LOST_CALLER_SEED}: a restart lost its caller ({crash:?}): {repairs} repairs");
+        if repairs != 1 || !tally.has_passed() {
             return Err(format!("{crash:?}: {:?} {:?}", tally.violations, tally.unrepaired).into());
         }
     }

@@ -1,11 +1,11 @@
-//! What a seed stands for: a cluster, and everything that happens to it.
+//! Generates a cluster and its timeline of events from a seed.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::play::{Crash, Journal, Play, Side, Which};
-use crate::single::Single;
+use crate::play::{CrashPoint, CrashWrite, JournalBehavior, SimulatedDaemon, WriteSide};
+use crate::single::SingleFault;
 use defib::playbook;
 use defib_engine::command::{OperatorAction, RecoveryRequest};
 use defib_engine::fleet::FleetSettings;
@@ -19,16 +19,16 @@ use defib_model::rng::SplitMix64;
 use defib_model::vip::VipMode;
 use defib_model::world;
 
-/// Quiet at the beginning: a pod counts as settled after five minutes.
-const QUIET_S: u64 = 330;
-/// After the last fault was mended; longer than the longest back-off with its consequences.
-const CALM_S: u64 = 1_500;
+/// The uneventful period at the start: a pod counts as settled after five minutes.
+const QUIET_SECS: u64 = 330;
+/// The time after the last fault is healed; longer than the longest back-off with its consequences.
+const SETTLE_SECS: u64 = 1_500;
 
-/// Findings close, and a run is verified, so long after everything is well.
-const CLOSES_WITHIN_S: u64 = 120;
+/// The time for findings to close and a run to be verified once everything is healthy.
+const CLOSE_SECS: u64 = 120;
 
-/// Playbooks of an operator who has no patience and requires nothing.
-const RECKLESS: &[(&str, &str)] = &[
+/// Playbooks without delays or preconditions.
+const RECKLESS_PLAYBOOKS: &[(&str, &str)] = &[
     ("kubelet-at-once", include_str!("reckless/kubelet-at-once.yaml")),
     ("start-at-once", include_str!("reckless/start-at-once.yaml")),
     ("restart-short", include_str!("reckless/restart-short.yaml")),
@@ -38,101 +38,101 @@ const RECKLESS: &[(&str, &str)] = &[
     ("reboot-dead-etcd", include_str!("reckless/reboot-dead-etcd.yaml")),
 ];
 
-/// Something that happens at a time.
+/// A scheduled event of a simulation.
 #[derive(Clone, Debug)]
-pub(crate) enum Cue {
-    Break(Fault),
-    Mend(Fault),
+pub(crate) enum ScriptEvent {
+    Inject(Fault),
+    Heal(Fault),
     Kill,
-    Begin,
-    Crash(Crash),
-    Jump(i64),
-    Journal(Journal),
-    /// A person asks for something.
-    Ask(OperatorAction),
-    /// A person approves what is proposed.
+    Start,
+    Crash(CrashPoint),
+    ClockJump(i64),
+    Journal(JournalBehavior),
+    /// An operator sends a command.
+    Command(OperatorAction),
+    /// An operator approves the current proposal.
     Approve,
 }
 
-impl fmt::Display for Cue {
+impl fmt::Display for ScriptEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cue::Break(fault) => write!(f, "break {fault}"),
-            Cue::Mend(fault) => write!(f, "mend {fault}"),
-            other => write!(f, "{other:?}"),
+            ScriptEvent::Inject(fault) => write!(f, "break {fault}"),
+            ScriptEvent::Heal(fault) => write!(f, "mend {fault}"),
+            event => write!(f, "{event:?}"),
         }
     }
 }
 
-impl Cue {
-    /// Happens to this program, or to the cluster that it has in its hands.
-    pub(crate) fn give(&self, play: &mut Play, faults: &mut BTreeMap<&'static str, u64>) {
+impl ScriptEvent {
+    /// Applies the event to this defib instance, or to the cluster model that it currently holds.
+    pub(crate) fn apply(&self, instance: &mut SimulatedDaemon, fault_counts: &mut BTreeMap<&'static str, u64>) {
         let name = match self {
-            Cue::Break(fault) => {
-                play.world.model.inject(fault);
+            ScriptEvent::Inject(fault) => {
+                instance.world.model.inject(fault);
                 fault.kind.name()
             }
-            Cue::Mend(fault) => return play.world.model.clear_fault(fault),
-            Cue::Begin => return play.begin(),
-            Cue::Kill => {
-                play.kill();
+            ScriptEvent::Heal(fault) => return instance.world.model.clear_fault(fault),
+            ScriptEvent::Start => return instance.start_process(),
+            ScriptEvent::Kill => {
+                instance.kill();
                 "kill-defib"
             }
-            Cue::Crash(crash) => {
-                play.crash = Some(*crash);
+            ScriptEvent::Crash(crash) => {
+                instance.crash = Some(*crash);
                 "crash-defib"
             }
-            Cue::Jump(by_ms) => {
-                play.jump(*by_ms);
+            ScriptEvent::ClockJump(by_ms) => {
+                instance.jump_wall_clock(*by_ms);
                 "clock-jump"
             }
-            Cue::Ask(ask) => {
-                play.ask(ask.clone());
+            ScriptEvent::Command(request) => {
+                instance.request(request.clone());
                 "person"
             }
-            Cue::Approve => return play.approve(),
-            Cue::Journal(journal) => {
-                play.journal = *journal;
-                if *journal == Journal::Well {
+            ScriptEvent::Approve => return instance.approve(),
+            ScriptEvent::Journal(journal) => {
+                instance.journal = *journal;
+                if *journal == JournalBehavior::Healthy {
                     return;
                 }
                 "journal"
             }
         };
-        *faults.entry(name).or_default() += 1;
+        *fault_counts.entry(name).or_default() += 1;
     }
 }
 
-pub(crate) struct Script {
+pub(crate) struct SimulationScript {
     seed: u64,
     nodes: u64,
-    way: VipMode,
+    vip_provider: VipMode,
     liveness_probes: bool,
     mode: OperatingMode,
-    /// Playbooks that require nothing and wait for nothing: whatever an operator writes, the guards hold.
+    /// Uses playbooks without preconditions or delays: the guards must hold whatever an operator writes.
     reckless: bool,
-    /// One playbook of so many is not armed.
-    unarmed: Option<usize>,
-    /// The machines stand on a hypervisor that is asked; true: two of them on one host.
+    /// One in this many playbooks is not allowed.
+    disallow_every: Option<usize>,
+    /// `Some` if the machines run on a hypervisor that defib queries; true if two share a host.
     hypervisor: Option<bool>,
-    /// Nothing but a talosconfig is there to ask with.
-    talos_alone: bool,
-    /// A second program watches the same cluster, in this mode.
-    pub(crate) second: Option<OperatingMode>,
-    /// One trouble alone, instead of any.
-    pub(crate) single: Option<Single>,
-    pub(crate) calm_s: u64,
-    pub(crate) lasts_s: u64,
+    /// defib has only a talosconfig.
+    talos_only: bool,
+    /// A second defib instance watches the same cluster, in this mode.
+    pub(crate) second_instance: Option<OperatingMode>,
+    /// A single isolated fault instead of a random mix.
+    pub(crate) single_fault: Option<SingleFault>,
+    pub(crate) settle_secs: u64,
+    pub(crate) duration_secs: u64,
     /// In order of time.
-    pub(crate) cues: Vec<(MonotonicTime, Cue)>,
+    pub(crate) events: Vec<(MonotonicTime, ScriptEvent)>,
 }
 
-impl fmt::Display for Script {
+impl fmt::Display for SimulationScript {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (nodes, way, seed) = (self.nodes, self.way, self.seed);
+        let (nodes, vip_provider, seed) = (self.nodes, self.vip_provider, self.seed);
         write!(
             f,
-            "seed {seed}: {nodes} nodes, vip by {way:?}, liveness probes {}, mode {}{}",
+            "seed {seed}: {nodes} nodes, vip by {vip_provider:?}, liveness probes {}, mode {}{}",
             self.liveness_probes,
             self.mode,
             if self.reckless { ", reckless playbooks" } else { "" }
@@ -140,25 +140,25 @@ impl fmt::Display for Script {
         if let Some(shared) = self.hypervisor {
             write!(f, ", on a hypervisor{}", if shared { " with two on one host" } else { "" })?;
         }
-        if self.talos_alone {
+        if self.talos_only {
             f.write_str(", asked through Talos alone")?;
         }
-        self.second.map_or(Ok(()), |mode| write!(f, ", a second program in mode {mode}"))
+        self.second_instance.map_or(Ok(()), |mode| write!(f, ", a second program in mode {mode}"))
     }
 }
 
-impl Script {
-    pub(crate) fn of(seed: u64) -> Script {
-        // A lottery of its own: whoever plays no single trouble draws as ever.
-        let mut lottery = SplitMix64::new(seed ^ 0x2545_f491_4f6c_dd1d);
-        if lottery.one_in(5) {
-            return Script::of_one(seed, &mut lottery);
+impl SimulationScript {
+    pub(crate) fn from_seed(seed: u64) -> SimulationScript {
+        // A separate RNG, so that the draws of the other scripts stay unchanged.
+        let mut rng = SplitMix64::new(seed ^ 0x2545_f491_4f6c_dd1d);
+        if rng.one_in(5) {
+            return SimulationScript::with_single_fault(seed, &mut rng);
         }
-        let mut lottery = SplitMix64::new(seed);
-        let nodes = lottery.choose(&[3, 3, 3, 3, 5, 1]).copied().unwrap_or(3);
-        let way = if lottery.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
-        let liveness_probes = !lottery.one_in(4);
-        let mode = lottery.choose(&[
+        let mut rng = SplitMix64::new(seed);
+        let nodes = rng.choose(&[3, 3, 3, 3, 5, 1]).copied().unwrap_or(3);
+        let vip_provider = if rng.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
+        let liveness_probes = !rng.one_in(4);
+        let mode = rng.choose(&[
             OperatingMode::Act,
             OperatingMode::Act,
             OperatingMode::Act,
@@ -167,101 +167,101 @@ impl Script {
             OperatingMode::Observe,
         ]);
         let mode = mode.copied().unwrap_or(OperatingMode::Act);
-        let reckless = lottery.one_in(2);
-        let unarmed = lottery.one_in(4).then(|| lottery.choose(&[2, 3]).copied().unwrap_or(2));
-        let mut cues = Vec::new();
-        let mut at_s = QUIET_S + lottery.between(0, 60);
-        if lottery.one_in(2) {
-            at_s = incident(&mut lottery, nodes, at_s, &mut cues);
+        let reckless = rng.one_in(2);
+        let disallow_every = rng.one_in(4).then(|| rng.choose(&[2, 3]).copied().unwrap_or(2));
+        let mut events = Vec::new();
+        let mut at_s = QUIET_SECS + rng.between(0, 60);
+        if rng.one_in(2) {
+            at_s = add_incident_a(&mut rng, nodes, at_s, &mut events);
         } else {
-            at_s = match lottery.between(0, 3) {
+            at_s = match rng.between(0, 3) {
                 0 => at_s,
-                1 => siege(&mut lottery, nodes, at_s, &mut cues),
-                _ => blind(&mut lottery, nodes, at_s, &mut cues),
+                1 => add_last_node_standing(&mut rng, nodes, at_s, &mut events),
+                _ => add_misleading_faults(&mut rng, nodes, at_s, &mut events),
             };
         }
         let mut last = None;
-        for _ in 0..lottery.between(1, 4) {
-            // Troubles come together.
-            let again = last.take().filter(|_| lottery.one_in(2));
-            let node = again.unwrap_or_else(|| format!("cp{}", lottery.between(1, nodes)));
+        for _ in 0..rng.between(1, 4) {
+            // Faults tend to hit the same node.
+            let same_node = last.take().filter(|_| rng.one_in(2));
+            let node = same_node.unwrap_or_else(|| format!("cp{}", rng.between(1, nodes)));
             last = Some(node.clone());
-            let Some(&(kind, _)) = lottery.choose(&BASIC_FAULTS) else { continue };
-            let longest_s = if lottery.one_in(2) { 20 } else { 400 };
-            let lasts_s = lottery.between(1, longest_s);
+            let Some(&(kind, _)) = rng.choose(&BASIC_FAULTS) else { continue };
+            let longest_s = if rng.one_in(2) { 20 } else { 400 };
+            let duration_secs = rng.between(1, longest_s);
             let fault = Fault { kind, node };
-            cues.push((at_s, Cue::Break(fault.clone())));
-            cues.push((at_s + lasts_s, Cue::Mend(fault)));
-            at_s += lottery.between(0, 200);
+            events.push((at_s, ScriptEvent::Inject(fault.clone())));
+            events.push((at_s + duration_secs, ScriptEvent::Heal(fault)));
+            at_s += rng.between(0, 200);
         }
-        disturb(&mut lottery, at_s, &mut cues);
-        let hypervisor = besides(seed, nodes, at_s, &mut cues);
-        cues.sort_by_key(|(at, _)| *at);
-        let last_s = cues.last().map_or(at_s, |(at, _)| *at);
-        let lasts_s = last_s + CALM_S;
-        // Whoever was killed is started again, by systemd; the cluster has started before the program does.
-        cues.extend((7..lasts_s).step_by(7).map(|at| (at, Cue::Begin)));
+        add_disturbances(&mut rng, at_s, &mut events);
+        let hypervisor = add_extra_events(seed, nodes, at_s, &mut events);
+        events.sort_by_key(|(at, _)| *at);
+        let last_s = events.last().map_or(at_s, |(at, _)| *at);
+        let duration_secs = last_s + SETTLE_SECS;
+        // systemd restarts a killed defib. The cluster starts before defib does.
+        events.extend((7..duration_secs).step_by(7).map(|at| (at, ScriptEvent::Start)));
         if mode == OperatingMode::Ask {
-            cues.extend((0..lasts_s).step_by(40).map(|at| (at, Cue::Approve)));
+            events.extend((0..duration_secs).step_by(40).map(|at| (at, ScriptEvent::Approve)));
         }
-        cues.sort_by_key(|(at, _)| *at);
-        let cues = cues.into_iter().map(|(at, cue)| (MonotonicTime(at * 1_000), cue)).collect();
-        Script {
+        events.sort_by_key(|(at, _)| *at);
+        let events = events.into_iter().map(|(at, event)| (MonotonicTime(at * 1_000), event)).collect();
+        SimulationScript {
             seed,
             nodes,
-            way,
+            vip_provider,
             liveness_probes,
             mode,
             reckless,
-            unarmed,
+            disallow_every,
             hypervisor,
-            talos_alone: talos_alone(seed),
-            second: second(seed),
-            single: None,
-            calm_s: CALM_S,
-            lasts_s,
-            cues,
+            talos_only: draw_talos_only(seed),
+            second_instance: draw_second_instance(seed),
+            single_fault: None,
+            settle_secs: SETTLE_SECS,
+            duration_secs,
+            events,
         }
     }
 
-    /// One trouble alone, with every shipped playbook armed.
-    fn of_one(seed: u64, lottery: &mut SplitMix64) -> Script {
-        let nodes = lottery.choose(&[3, 3, 3, 5]).copied().unwrap_or(3);
-        let way = if lottery.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
-        let liveness_probes = !lottery.one_in(4);
-        let from_s = QUIET_S + lottery.between(0, 60);
-        let hypervisor = hypervisor(seed);
+    /// Builds a script with a single fault and every built-in playbook allowed.
+    fn with_single_fault(seed: u64, rng: &mut SplitMix64) -> SimulationScript {
+        let nodes = rng.choose(&[3, 3, 3, 5]).copied().unwrap_or(3);
+        let vip_provider = if rng.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
+        let liveness_probes = !rng.one_in(4);
+        let from_s = QUIET_SECS + rng.between(0, 60);
+        let hypervisor = draw_hypervisor(seed);
         let single = match hypervisor {
-            Some(_) => Single::beneath(lottery, nodes, from_s),
-            None => Single::of(lottery, nodes, way, from_s),
+            Some(_) => SingleFault::random_on_hypervisor(rng, nodes, from_s),
+            None => SingleFault::random(rng, nodes, vip_provider, from_s),
         };
-        let calm_s = single.calm_s() + CLOSES_WITHIN_S;
-        let lasts_s = single.counts_from_s() + calm_s;
-        let mut cues = vec![(7, Cue::Begin)];
-        cues.extend(single.faults.iter().map(|fault| (single.from_s, Cue::Break(fault.clone()))));
-        let mended = single.to_s.into_iter().flat_map(|at| single.faults.iter().map(move |fault| (at, fault)));
-        cues.extend(mended.map(|(at, fault)| (at, Cue::Mend(fault.clone()))));
-        let cues = cues.into_iter().map(|(at, cue)| (MonotonicTime(at * 1_000), cue)).collect();
-        Script {
+        let settle_secs = single.settle_secs() + CLOSE_SECS;
+        let duration_secs = single.bound_start_secs() + settle_secs;
+        let mut events = vec![(7, ScriptEvent::Start)];
+        events.extend(single.faults.iter().map(|fault| (single.from_s, ScriptEvent::Inject(fault.clone()))));
+        let healed = single.to_s.into_iter().flat_map(|at| single.faults.iter().map(move |fault| (at, fault)));
+        events.extend(healed.map(|(at, fault)| (at, ScriptEvent::Heal(fault.clone()))));
+        let events = events.into_iter().map(|(at, event)| (MonotonicTime(at * 1_000), event)).collect();
+        SimulationScript {
             seed,
             nodes,
-            way,
+            vip_provider,
             liveness_probes,
             mode: OperatingMode::Act,
             reckless: false,
-            unarmed: None,
+            disallow_every: None,
             hypervisor,
-            talos_alone: false,
-            second: None,
-            single: Some(single),
-            calm_s,
-            lasts_s,
-            cues,
+            talos_only: false,
+            second_instance: None,
+            single_fault: Some(single),
+            settle_secs,
+            duration_secs,
+            events,
         }
     }
 
-    pub(crate) fn model(&self) -> ClusterModel {
-        let mut model = ClusterModel::healthy(self.nodes, self.way, self.seed);
+    pub(crate) fn build_model(&self) -> ClusterModel {
+        let mut model = ClusterModel::healthy(self.nodes, self.vip_provider, self.seed);
         model.liveness_probes = self.liveness_probes;
         match self.hypervisor {
             Some(shared) => model.on_hypervisor(1 + usize::from(shared)),
@@ -271,282 +271,280 @@ impl Script {
 
     #[expect(clippy::panic, reason = "a playbook of the test that does not load must be heard")]
     pub(crate) fn settings(&self) -> FleetSettings {
-        let texts = if self.reckless { RECKLESS } else { playbook::BUILTIN_PLAYBOOKS };
+        let texts = if self.reckless { RECKLESS_PLAYBOOKS } else { playbook::BUILTIN_PLAYBOOKS };
         let playbooks = playbook::load_playbooks(texts, None).unwrap_or_else(|problems| panic!("{problems}"));
         let mut settings = world::model_settings(self.nodes, self.mode, playbooks);
         if self.hypervisor.is_some() {
             world::enable_hypervisor_probes(&mut settings);
         }
-        if self.talos_alone {
+        if self.talos_only {
             world::restrict_to_talos_probes(&mut settings);
         }
-        let every = self.unarmed.unwrap_or(usize::MAX);
-        for known in settings.clusters.values_mut() {
-            let armed = std::mem::take(&mut known.allowed_playbooks).into_iter().enumerate();
-            known.allowed_playbooks =
-                armed.filter(|(place, _)| place % every != every - 1).map(|(_, name)| name).collect();
+        let stride = self.disallow_every.unwrap_or(usize::MAX);
+        for cluster in settings.clusters.values_mut() {
+            let allowed = std::mem::take(&mut cluster.allowed_playbooks).into_iter().enumerate();
+            cluster.allowed_playbooks =
+                allowed.filter(|(index, _)| index % stride != stride - 1).map(|(_, name)| name).collect();
         }
         settings
     }
 }
 
-/// What was added later, each with a lottery of its own: what is drawn before it stays as it was. The hypervisor, where
-/// there is one.
-fn besides(seed: u64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> Option<bool> {
-    crashes(seed, at_s, cues);
-    callers(seed, at_s, cues);
-    unseen(seed, nodes, cues);
-    incurable(seed, nodes, cues);
-    mistaken(seed, nodes, cues);
-    between(seed, nodes, cues);
-    refusals(seed, nodes, cues);
-    let hypervisor = hypervisor(seed);
+/// Adds the event kinds that were introduced later. Each has its own RNG, so that earlier draws stay unchanged. Returns
+/// the hypervisor layout, if there is one.
+fn add_extra_events(seed: u64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> Option<bool> {
+    add_write_crashes(seed, at_s, events);
+    add_lost_caller(seed, at_s, events);
+    add_silent_faults(seed, nodes, events);
+    add_unrepairable_fault(seed, nodes, events);
+    add_swapped_addresses(seed, nodes, events);
+    add_partial_fault(seed, nodes, events);
+    add_rejections(seed, nodes, events);
+    let hypervisor = draw_hypervisor(seed);
     if hypervisor.is_some() {
-        beneath(seed, nodes, cues);
+        add_hypervisor_faults(seed, nodes, events);
     }
     hypervisor
 }
 
-/// What goes on beside the faults until `at_s`: kills, a clock that jumps, a journal in a mood, and people.
-fn disturb(lottery: &mut SplitMix64, at_s: u64, cues: &mut Vec<(u64, Cue)>) {
-    if lottery.one_in(3) {
-        let at_an_intent = |side| Crash::Write(Which::Intent, side);
-        let crash = [at_an_intent(Side::Before), at_an_intent(Side::After), Crash::AfterStep];
-        let crash = lottery.choose(&crash).copied();
-        cues.extend(crash.map(|crash| (QUIET_S, Cue::Crash(crash))));
+/// Adds disturbances until `at_s`: kills, clock jumps, journal faults and operator commands.
+fn add_disturbances(rng: &mut SplitMix64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    if rng.one_in(3) {
+        let at_an_intent = |side| CrashPoint::Write(CrashWrite::NextIntent, side);
+        let crash = [at_an_intent(WriteSide::Before), at_an_intent(WriteSide::After), CrashPoint::AfterStep];
+        let crash = rng.choose(&crash).copied();
+        events.extend(crash.map(|crash| (QUIET_SECS, ScriptEvent::Crash(crash))));
     }
-    if lottery.one_in(4) {
-        let at = lottery.between(0, at_s);
-        cues.push((at, Cue::Kill));
+    if rng.one_in(4) {
+        let at = rng.between(0, at_s);
+        events.push((at, ScriptEvent::Kill));
     }
-    if lottery.one_in(3) {
-        let by_ms = i64::try_from(lottery.between(0, 8 * 3_600_000)).unwrap_or(0);
-        cues.push((lottery.between(QUIET_S, at_s), Cue::Jump(if lottery.one_in(2) { by_ms } else { -by_ms })));
+    if rng.one_in(3) {
+        let by_ms = i64::try_from(rng.between(0, 8 * 3_600_000)).unwrap_or(0);
+        events
+            .push((rng.between(QUIET_SECS, at_s), ScriptEvent::ClockJump(if rng.one_in(2) { by_ms } else { -by_ms })));
     }
-    if lottery.one_in(4) {
-        let slow = Journal::Slow(Duration::from_secs(lottery.between(1, 40)));
-        let mood = lottery.choose(&[slow, Journal::Refuses, Journal::Silent]).copied().unwrap_or_default();
-        let from = lottery.between(0, at_s);
-        cues.push((from, Cue::Journal(mood)));
-        cues.push((from + lottery.between(1, 300), Cue::Journal(Journal::Well)));
+    if rng.one_in(4) {
+        let slow = JournalBehavior::Slow(Duration::from_secs(rng.between(1, 40)));
+        let behavior =
+            rng.choose(&[slow, JournalBehavior::Rejecting, JournalBehavior::Unresponsive]).copied().unwrap_or_default();
+        let from = rng.between(0, at_s);
+        events.push((from, ScriptEvent::Journal(behavior)));
+        events.push((from + rng.between(1, 300), ScriptEvent::Journal(JournalBehavior::Healthy)));
     }
-    if lottery.one_in(3) {
-        let from = lottery.between(QUIET_S, at_s);
-        let for_ = Duration::from_secs(lottery.between(30, 900));
+    if rng.one_in(3) {
+        let from = rng.between(QUIET_SECS, at_s);
+        let for_ = Duration::from_secs(rng.between(30, 900));
         let pause = OperatorAction::Pause { cluster: None, reason: "I am at work".to_owned(), for_ };
-        cues.push((from, Cue::Ask(pause)));
-        if lottery.one_in(2) {
+        events.push((from, ScriptEvent::Command(pause)));
+        if rng.one_in(2) {
             let resume = OperatorAction::Resume { cluster: None };
-            cues.push((from + lottery.between(1, 300), Cue::Ask(resume)));
+            events.push((from + rng.between(1, 300), ScriptEvent::Command(resume)));
         }
     }
-    if lottery.one_in(3) {
-        let wish = RecoveryRequest {
+    if rng.one_in(3) {
+        let request = RecoveryRequest {
             cluster: world::CLUSTER.to_owned(),
-            waive_for: lottery.one_in(2),
-            pass_limits: lottery.one_in(4),
+            waive_for: rng.one_in(2),
+            pass_limits: rng.one_in(4),
             ..RecoveryRequest::default()
         };
-        cues.push((lottery.between(QUIET_S, at_s + 300), Cue::Ask(OperatorAction::Recover(wish))));
+        events.push((rng.between(QUIET_SECS, at_s + 300), ScriptEvent::Command(OperatorAction::Recover(request))));
     }
 }
 
-/// One cluster in four stands on a hypervisor, one of three of those with two machines on one host. A lottery of its
-/// own, as for crashes.
-fn hypervisor(seed: u64) -> Option<bool> {
-    let mut lottery = SplitMix64::new(seed ^ 0xa076_1d64_78bd_642f);
-    lottery.one_in(4).then(|| lottery.one_in(3))
+/// One cluster in four runs on a hypervisor, and a third of those have two machines on one host. Uses its own RNG.
+fn draw_hypervisor(seed: u64) -> Option<bool> {
+    let mut rng = SplitMix64::new(seed ^ 0xa076_1d64_78bd_642f);
+    rng.one_in(4).then(|| rng.one_in(3))
 }
 
-/// One cluster in six has no credential for etcd. A lottery of its own, as for crashes.
-fn talos_alone(seed: u64) -> bool {
+/// One cluster in six has no etcd credential. Uses its own RNG.
+fn draw_talos_only(seed: u64) -> bool {
     SplitMix64::new(seed ^ 0x8ebc_6af0_9c88_c6e3).one_in(6)
 }
 
-/// What happens beneath the machines: long enough for a playbook to answer, and a person or a backup comes between. A
-/// lottery of its own: whatever happens on the machines is drawn as ever.
-fn beneath(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0xe703_7ed1_a0b4_28db);
-    let mut at_s = QUIET_S + lottery.between(0, 300);
-    for _ in 0..lottery.between(1, 3) {
-        let node = format!("cp{}", lottery.between(1, nodes));
-        let Some(&(kind, _)) = lottery.choose(&HYPERVISOR_FAULTS) else { continue };
-        let lasts_s = lottery.between(1, 900);
-        let mut inflict = |kind, from_s: u64, lasts_s: u64| {
+/// Adds hypervisor faults that last long enough for a playbook to react, sometimes overlapped by an operator or a
+/// backup. Uses its own RNG.
+fn add_hypervisor_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0xe703_7ed1_a0b4_28db);
+    let mut at_s = QUIET_SECS + rng.between(0, 300);
+    for _ in 0..rng.between(1, 3) {
+        let node = format!("cp{}", rng.between(1, nodes));
+        let Some(&(kind, _)) = rng.choose(&HYPERVISOR_FAULTS) else { continue };
+        let duration_secs = rng.between(1, 900);
+        let mut inflict = |kind, from_s: u64, duration_secs: u64| {
             let fault = Fault { kind, node: node.clone() };
-            cues.push((from_s, Cue::Break(fault.clone())));
-            cues.push((from_s + lasts_s, Cue::Mend(fault)));
+            events.push((from_s, ScriptEvent::Inject(fault.clone())));
+            events.push((from_s + duration_secs, ScriptEvent::Heal(fault)));
         };
-        inflict(kind, at_s, lasts_s);
-        if lottery.one_in(2) {
-            let between = [FaultKind::VmBackup, FaultKind::VmStoppedByOperator, FaultKind::HypervisorHung];
-            let kind = lottery.choose(&between).copied().unwrap_or(FaultKind::VmBackup);
-            inflict(kind, at_s + lottery.between(0, 400), lottery.between(20, 600));
+        inflict(kind, at_s, duration_secs);
+        if rng.one_in(2) {
+            let interruptions = [FaultKind::VmBackup, FaultKind::VmStoppedByOperator, FaultKind::HypervisorHung];
+            let kind = rng.choose(&interruptions).copied().unwrap_or(FaultKind::VmBackup);
+            inflict(kind, at_s + rng.between(0, 400), rng.between(20, 600));
         }
-        at_s += lottery.between(0, 400);
+        at_s += rng.between(0, 400);
     }
 }
 
-/// What says that it is well and is not, for as long as a playbook takes to believe it: kube-vip everywhere, or a
-/// node's kubelet, pods or runtime. One play in six; a lottery of its own, as for crashes.
-fn unseen(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0x8cb9_2ba7_2f3d_8dd7);
-    if !lottery.one_in(6) {
+/// Adds a fault of a component that still reports healthy, lasting long enough for a playbook to react: kube-vip on all
+/// nodes, or one node's kubelet, pods or runtime. One run in six; uses its own RNG.
+fn add_silent_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0x8cb9_2ba7_2f3d_8dd7);
+    if !rng.one_in(6) {
         return;
     }
-    let at_s = QUIET_S + lottery.between(0, 300);
-    let until_s = at_s + lottery.between(100, 1_200);
-    let own = lottery.between(1, nodes);
+    let at_s = QUIET_SECS + rng.between(0, 300);
+    let until_s = at_s + rng.between(100, 1_200);
+    let target = rng.between(1, nodes);
     let kinds = [FaultKind::KillVipAgent, FaultKind::WedgeKubelet, FaultKind::LosePods, FaultKind::HangRuntime];
-    let kind = lottery.choose(&kinds).copied().unwrap_or(FaultKind::KillVipAgent);
-    for number in (1..=nodes).filter(|number| kind == FaultKind::KillVipAgent || *number == own) {
+    let kind = rng.choose(&kinds).copied().unwrap_or(FaultKind::KillVipAgent);
+    for number in (1..=nodes).filter(|number| kind == FaultKind::KillVipAgent || *number == target) {
         for kind in std::iter::once(kind).chain(kind.revealing_fault()) {
             let fault = Fault { kind, node: format!("cp{number}") };
-            cues.push((at_s, Cue::Break(fault.clone())));
-            cues.push((until_s, Cue::Mend(fault)));
+            events.push((at_s, ScriptEvent::Inject(fault.clone())));
+            events.push((until_s, ScriptEvent::Heal(fault)));
         }
     }
 }
 
-/// What no playbook cures, for as long as one takes to try twice. One play in six; a lottery of its own, as for
-/// crashes.
-fn incurable(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d);
-    if !lottery.one_in(6) {
+/// Adds a fault that no playbook repairs, lasting long enough for two attempts. One run in six; uses its own RNG.
+fn add_unrepairable_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d);
+    if !rng.one_in(6) {
         return;
     }
-    let Some(&(kind, _)) = lottery.choose(&UNREPAIRABLE_FAULTS) else { return };
-    let fault = Fault { kind, node: format!("cp{}", lottery.between(1, nodes)) };
-    let at_s = QUIET_S + lottery.between(0, 300);
-    cues.push((at_s, Cue::Break(fault.clone())));
-    cues.push((at_s + lottery.between(100, 1_200), Cue::Mend(fault)));
+    let Some(&(kind, _)) = rng.choose(&UNREPAIRABLE_FAULTS) else { return };
+    let fault = Fault { kind, node: format!("cp{}", rng.between(1, nodes)) };
+    let at_s = QUIET_SECS + rng.between(0, 300);
+    events.push((at_s, ScriptEvent::Inject(fault.clone())));
+    events.push((at_s + rng.between(100, 1_200), ScriptEvent::Heal(fault)));
 }
 
-/// What looks well from most sides, and something that a playbook would restart beside it. One play in eight; a lottery
-/// of its own, as for crashes.
-fn between(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0x2b99_2ddf_a232_49d6);
-    if !lottery.one_in(8) {
+/// Adds a fault that looks healthy from most sides, plus one that a playbook would answer with a restart. One run in
+/// eight; uses its own RNG.
+fn add_partial_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0x2b99_2ddf_a232_49d6);
+    if !rng.one_in(8) {
         return;
     }
-    let Some(&(kind, _)) = lottery.choose(&SUBTLE_FAULTS) else { return };
-    let at_s = QUIET_S + lottery.between(0, 300);
-    let until_s = at_s + lottery.between(100, 1_200);
-    let ill = lottery.choose(&[FaultKind::HangApiserver, FaultKind::KillVipAgent, FaultKind::WedgeKubelet]).copied();
-    let ill_s = at_s + lottery.between(0, 300);
-    for (kind, from_s) in [(Some(kind), at_s), (ill, ill_s)] {
+    let Some(&(kind, _)) = rng.choose(&SUBTLE_FAULTS) else { return };
+    let at_s = QUIET_SECS + rng.between(0, 300);
+    let until_s = at_s + rng.between(100, 1_200);
+    let repairable = rng.choose(&[FaultKind::HangApiserver, FaultKind::KillVipAgent, FaultKind::WedgeKubelet]).copied();
+    let repairable_at_s = at_s + rng.between(0, 300);
+    for (kind, from_s) in [(Some(kind), at_s), (repairable, repairable_at_s)] {
         let Some(kind) = kind else { continue };
-        let fault = Fault { kind, node: format!("cp{}", lottery.between(1, nodes)) };
-        cues.push((from_s, Cue::Break(fault.clone())));
-        cues.push((until_s.max(from_s + 1), Cue::Mend(fault)));
+        let fault = Fault { kind, node: format!("cp{}", rng.between(1, nodes)) };
+        events.push((from_s, ScriptEvent::Inject(fault.clone())));
+        events.push((until_s.max(from_s + 1), ScriptEvent::Heal(fault)));
     }
 }
 
-/// Two nodes are configured under each other's address, and something that a playbook cures is wrong with one of them.
-/// One play in twelve; a lottery of its own, as for crashes.
-fn mistaken(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0x1656_67b1_9e37_79f9);
-    if !lottery.one_in(12) {
+/// Swaps the configured addresses of two nodes, and gives one of them a repairable fault. One run in twelve; uses its
+/// own RNG.
+fn add_swapped_addresses(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0x1656_67b1_9e37_79f9);
+    if !rng.one_in(12) {
         return;
     }
-    let at_s = QUIET_S + lottery.between(0, 200);
-    let until_s = at_s + lottery.between(60, 900);
-    let node = format!("cp{}", lottery.between(1, nodes));
-    let ill = lottery.choose(&[FaultKind::StopKubelet, FaultKind::HangApiserver, FaultKind::HangEtcd]).copied();
-    for kind in std::iter::once(FaultKind::SwapAddresses).chain(ill) {
+    let at_s = QUIET_SECS + rng.between(0, 200);
+    let until_s = at_s + rng.between(60, 900);
+    let node = format!("cp{}", rng.between(1, nodes));
+    let repairable = rng.choose(&[FaultKind::StopKubelet, FaultKind::HangApiserver, FaultKind::HangEtcd]).copied();
+    for kind in std::iter::once(FaultKind::SwapAddresses).chain(repairable) {
         let fault = Fault { kind, node: node.clone() };
-        cues.push((at_s, Cue::Break(fault.clone())));
-        cues.push((until_s, Cue::Mend(fault)));
+        events.push((at_s, ScriptEvent::Inject(fault.clone())));
+        events.push((until_s, ScriptEvent::Heal(fault)));
     }
 }
 
-/// One play in eight has a second program. A lottery of its own, as for crashes.
-fn second(seed: u64) -> Option<OperatingMode> {
-    let mut lottery = SplitMix64::new(seed ^ 0xd1b5_4a32_d192_ed03);
-    lottery
-        .one_in(8)
-        .then(|| lottery.choose(&[OperatingMode::Act, OperatingMode::Act, OperatingMode::Observe]).copied())
+/// One run in eight has a second defib instance. Uses its own RNG.
+fn draw_second_instance(seed: u64) -> Option<OperatingMode> {
+    let mut rng = SplitMix64::new(seed ^ 0xd1b5_4a32_d192_ed03);
+    rng.one_in(8)
+        .then(|| rng.choose(&[OperatingMode::Act, OperatingMode::Act, OperatingMode::Observe]).copied())
         .flatten()
 }
 
-/// Any write may be the one that the program dies over, whatever it holds. A lottery of its own: whoever does not crash
-/// so draws as ever.
-fn crashes(seed: u64, until_s: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0x9e37_79b9_7f4a_7c15);
-    if !lottery.one_in(4) {
+/// Adds crashes at arbitrary journal writes. Uses its own RNG, so that the other draws stay unchanged.
+fn add_write_crashes(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0x9e37_79b9_7f4a_7c15);
+    if !rng.one_in(4) {
         return;
     }
-    for _ in 0..lottery.between(1, 4) {
-        let side = if lottery.one_in(2) { Side::Before } else { Side::After };
-        let crash = Crash::Write(Which::Any(lottery.between(0, 20)), side);
-        cues.push((lottery.between(0, until_s + 300), Cue::Crash(crash)));
+    for _ in 0..rng.between(1, 4) {
+        let side = if rng.one_in(2) { WriteSide::Before } else { WriteSide::After };
+        let crash = CrashPoint::Write(CrashWrite::AfterWrites(rng.between(0, 20)), side);
+        events.push((rng.between(0, until_s + 300), ScriptEvent::Crash(crash)));
     }
 }
 
-/// The connection breaks under a kubelet's restart, which Talos then leaves half done. Only where the program does not
-/// die over something else; a lottery of its own, as for crashes.
-fn callers(seed: u64, until_s: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0x94d0_49bb_1331_11eb);
-    if lottery.one_in(3) && !cues.iter().any(|(_, cue)| matches!(cue, Cue::Crash(_))) {
-        cues.push((lottery.between(0, until_s), Cue::Crash(Crash::Caller)));
+/// Breaks the connection during a kubelet restart, which Talos then leaves half done. Only if no other crash is
+/// scheduled; uses its own RNG.
+fn add_lost_caller(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0x94d0_49bb_1331_11eb);
+    if rng.one_in(3) && !events.iter().any(|(_, event)| matches!(event, ScriptEvent::Crash(_))) {
+        events.push((rng.between(0, until_s), ScriptEvent::Crash(CrashPoint::LostCaller)));
     }
 }
 
-/// The shape of incident A: too few members, API servers that die until their kubelets wait, and then a quorum again.
-fn incident(lottery: &mut SplitMix64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
-    let lasts_s = lottery.between(60, 500);
+/// Adds the pattern of incident A: quorum loss, API servers that crash until their kubelets back off, and then quorum
+/// again.
+fn add_incident_a(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
+    let duration_secs = rng.between(60, 500);
     let down = nodes / 2 + 1;
     for number in 1..=down {
-        let kind =
-            lottery.choose(&[FaultKind::HangEtcd, FaultKind::EtcdCannotStart, FaultKind::FreezeMachine]).copied();
+        let kind = rng.choose(&[FaultKind::HangEtcd, FaultKind::EtcdCannotStart, FaultKind::FreezeMachine]).copied();
         let fault = Fault { kind: kind.unwrap_or(FaultKind::HangEtcd), node: format!("cp{number}") };
-        cues.push((at_s + lottery.between(0, 10), Cue::Break(fault.clone())));
-        cues.push((at_s + lasts_s + lottery.between(0, 5), Cue::Mend(fault)));
+        events.push((at_s + rng.between(0, 10), ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + duration_secs + rng.between(0, 5), ScriptEvent::Heal(fault)));
     }
     for number in 1..=nodes {
         let fault = Fault { kind: FaultKind::ApiserverCannotStart, node: format!("cp{number}") };
-        cues.push((at_s + lottery.between(0, 10), Cue::Break(fault.clone())));
-        cues.push((at_s + lasts_s + lottery.between(0, 5), Cue::Mend(fault)));
+        events.push((at_s + rng.between(0, 10), ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + duration_secs + rng.between(0, 5), ScriptEvent::Heal(fault)));
     }
-    at_s + lasts_s + lottery.between(0, 100)
+    at_s + duration_secs + rng.between(0, 100)
 }
 
-/// What we see is not what is: most machines are hidden from us, our probes of one hang while it recovers, its answers
-/// are swallowed; or it alone serves, and is short of memory.
-fn blind(lottery: &mut SplitMix64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
-    let own = lottery.between(1, nodes);
+/// Adds misleading observations: most machines are hidden from defib, probes of one hang while it recovers, or its
+/// responses are dropped; or it is the only one serving and is short of memory.
+fn add_misleading_faults(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
+    let target = rng.between(1, nodes);
     let mut inflict_on = |number: u64, kind: FaultKind, from_s: u64, to_s: u64| {
         let fault = Fault { kind, node: format!("cp{number}") };
-        cues.push((at_s + from_s, Cue::Break(fault.clone())));
-        cues.push((at_s + to_s, Cue::Mend(fault)));
+        events.push((at_s + from_s, ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + to_s, ScriptEvent::Heal(fault)));
     };
-    let lasts_s = lottery.between(100, 400);
-    let mut inflict = |kind, from_s, to_s| inflict_on(own, kind, from_s, to_s);
-    match lottery.between(0, 3) {
+    let duration_secs = rng.between(100, 400);
+    let mut inflict = |kind, from_s, to_s| inflict_on(target, kind, from_s, to_s);
+    match rng.between(0, 3) {
         0 => {
-            inflict(FaultKind::HideOthers, 0, lasts_s);
-            inflict(FaultKind::StopKubelet, lottery.between(10, 40), lasts_s);
+            inflict(FaultKind::HideOthers, 0, duration_secs);
+            inflict(FaultKind::StopKubelet, rng.between(10, 40), duration_secs);
         }
         1 => {
-            inflict(FaultKind::HangEtcd, 0, lottery.between(12, 40));
-            inflict(FaultKind::StallProbes, lottery.between(8, 11), lasts_s);
+            inflict(FaultKind::HangEtcd, 0, rng.between(12, 40));
+            inflict(FaultKind::StallProbes, rng.between(8, 11), duration_secs);
         }
-        2 => inflict(FaultKind::BlackholeApiserver, 0, lasts_s),
+        2 => inflict(FaultKind::BlackholeApiserver, 0, duration_secs),
         _ => {
-            inflict(FaultKind::LowMemory, lottery.between(10, 60), lasts_s);
-            for other in (1..=nodes).filter(|number| *number != own) {
-                inflict_on(other, FaultKind::HangApiserver, 0, lasts_s);
+            inflict(FaultKind::LowMemory, rng.between(10, 60), duration_secs);
+            for peer in (1..=nodes).filter(|number| *number != target) {
+                inflict_on(peer, FaultKind::HangApiserver, 0, duration_secs);
             }
         }
     }
-    at_s + lasts_s
+    at_s + duration_secs
 }
 
-/// One machine is left, and that one is shaky.
-fn siege(lottery: &mut SplitMix64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
-    const TAKEN: [FaultKind; 4] =
+/// Takes down all machines but one, and makes that one unstable.
+fn add_last_node_standing(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
+    const OUTAGE_KINDS: [FaultKind; 4] =
         [FaultKind::ApiserverCannotStart, FaultKind::HangApiserver, FaultKind::StopKubelet, FaultKind::EtcdCannotStart];
-    const SHAKY: [FaultKind; 6] = [
+    const UNSTABLE_KINDS: [FaultKind; 6] = [
         FaultKind::LowMemory,
         FaultKind::SmallMachine,
         FaultKind::BlackholeApiserver,
@@ -554,39 +552,39 @@ fn siege(lottery: &mut SplitMix64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, C
         FaultKind::HangEtcd,
         FaultKind::Upgrade,
     ];
-    let lasts_s = lottery.between(60, 500);
-    let (first, left) = (lottery.between(1, nodes), lottery.between(1, nodes));
-    let mut inflict = |lottery: &mut SplitMix64, number: u64, kinds: &[FaultKind]| {
-        let kind = lottery.choose(kinds).copied().unwrap_or(FaultKind::HangApiserver);
+    let duration_secs = rng.between(60, 500);
+    let (first, survivor) = (rng.between(1, nodes), rng.between(1, nodes));
+    let mut inflict = |rng: &mut SplitMix64, number: u64, kinds: &[FaultKind]| {
+        let kind = rng.choose(kinds).copied().unwrap_or(FaultKind::HangApiserver);
         let fault = Fault { kind, node: format!("cp{number}") };
-        cues.push((at_s + lottery.between(0, 30), Cue::Break(fault.clone())));
-        cues.push((at_s + lasts_s + lottery.between(0, 5), Cue::Mend(fault)));
+        events.push((at_s + rng.between(0, 30), ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + duration_secs + rng.between(0, 5), ScriptEvent::Heal(fault)));
     };
-    for number in (1..=nodes).filter(|number| *number != left && (nodes < 5 || *number != first)) {
-        inflict(lottery, number, &TAKEN);
+    for number in (1..=nodes).filter(|number| *number != survivor && (nodes < 5 || *number != first)) {
+        inflict(rng, number, &OUTAGE_KINDS);
     }
-    inflict(lottery, left, &SHAKY);
-    if lottery.one_in(2) {
-        inflict(lottery, left, &[FaultKind::StopKubelet, FaultKind::LowMemory, FaultKind::HangApiserver]);
+    inflict(rng, survivor, &UNSTABLE_KINDS);
+    if rng.one_in(2) {
+        inflict(rng, survivor, &[FaultKind::StopKubelet, FaultKind::LowMemory, FaultKind::HangApiserver]);
     }
-    at_s + lasts_s + lottery.between(0, 100)
+    at_s + duration_secs + rng.between(0, 100)
 }
 
-/// Servers that run and are refused, on one node or on all of them, as certificates end that were made together. One
-/// play in six; a lottery of its own, as for crashes.
-fn refusals(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = SplitMix64::new(seed ^ 0x61c8_8646_80b5_83eb);
-    if !lottery.one_in(6) {
+/// Adds servers that run but are rejected, on one node or on all, as when certificates that were issued together
+/// expire. One run in six; uses its own RNG.
+fn add_rejections(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+    let mut rng = SplitMix64::new(seed ^ 0x61c8_8646_80b5_83eb);
+    if !rng.one_in(6) {
         return;
     }
-    let Some(&(kind, _)) = lottery.choose(&REFUSAL_FAULTS) else { return };
-    let at_s = QUIET_S + lottery.between(0, 600);
-    let until_s = at_s + lottery.between(60, 1_200);
-    let one = lottery.between(1, nodes);
-    let ill = if lottery.one_in(2) { 1..=nodes } else { one..=one };
-    for number in ill {
+    let Some(&(kind, _)) = rng.choose(&REFUSAL_FAULTS) else { return };
+    let at_s = QUIET_SECS + rng.between(0, 600);
+    let until_s = at_s + rng.between(60, 1_200);
+    let target = rng.between(1, nodes);
+    let affected = if rng.one_in(2) { 1..=nodes } else { target..=target };
+    for number in affected {
         let fault = Fault { kind, node: format!("cp{number}") };
-        cues.push((at_s, Cue::Break(fault.clone())));
-        cues.push((until_s, Cue::Mend(fault)));
+        events.push((at_s, ScriptEvent::Inject(fault.clone())));
+        events.push((until_s, ScriptEvent::Heal(fault)));
     }
 }

@@ -1,8 +1,9 @@
-//! One cluster and the programs that watch it: one, or two that know nothing of each other (two operators' hosts; a
-//! second one started by mistake), each with a journal, limits and a network of its own.
+//! One cluster and the defib instances that watch it: one, or two that are unaware of each other (two operators' hosts,
+//! or a second one started by mistake), each with its own journal, limits and network.
 //!
-//! There is one model; it is handed to whichever program comes next. Each keeps every invariant by itself; what must
-//! hold of both together is judged here. Left out: two programs on one journal, which the journal's lock refuses.
+//! There is one cluster model, which is handed to the instance whose turn is next. Each instance must keep every
+//! invariant by itself; joint invariants are checked here. Does not cover two instances on one journal, which the
+//! journal lock prevents.
 
 use std::time::Duration;
 
@@ -10,93 +11,98 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::time::MonotonicTime;
 use defib_model::ClusterModel;
 
-use crate::invariants::Violation;
-use crate::play::{Entry, Play};
+use crate::invariants::InvariantViolation;
+use crate::play::{SimulatedDaemon, TraceEntry};
 
-/// The programs' plays, and who has the model.
-pub(crate) struct Company {
-    plays: Vec<Play>,
-    holder: usize,
-    /// Every deed that took a member down: by whom, where, when.
-    taken: Vec<(usize, String, MonotonicTime)>,
+/// The instances, and which of them holds the model.
+pub(crate) struct InstanceGroup {
+    instances: Vec<SimulatedDaemon>,
+    model_holder: usize,
+    /// Every step that took a member down: instance, node and time.
+    takedowns: Vec<(usize, String, MonotonicTime)>,
 }
 
-/// A machine that was taken down is back, or will not be, after so long.
-const BACK_WITHIN: Duration = Duration::from_secs(600);
+/// A machine that was taken down is back within this time, or never.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(600);
 
-impl Company {
-    /// Each with its settings; the first has the model.
-    pub(crate) fn new(first: Play, second: Option<Play>) -> Company {
-        Company { plays: std::iter::once(first).chain(second).collect(), holder: 0, taken: Vec::new() }
+impl InstanceGroup {
+    /// The first instance starts with the model.
+    pub(crate) fn new(first: SimulatedDaemon, second: Option<SimulatedDaemon>) -> InstanceGroup {
+        InstanceGroup {
+            instances: std::iter::once(first).chain(second).collect(),
+            model_holder: 0,
+            takedowns: Vec::new(),
+        }
     }
 
-    /// The cluster as it is.
     pub(crate) fn model(&self) -> &ClusterModel {
-        &self.plays[self.holder].world.model
+        &self.instances[self.model_holder].world.model
     }
 
-    /// The program with this number, with the model in its hands.
-    pub(crate) fn of(&mut self, number: usize) -> &mut Play {
-        if number != self.holder {
-            let (low, high) = self.plays.split_at_mut(number.max(self.holder));
-            let (one, other) = (&mut low[number.min(self.holder)], &mut high[0]);
-            std::mem::swap(&mut one.world.model, &mut other.world.model);
-            self.holder = number;
+    /// Returns an instance, after handing it the model.
+    pub(crate) fn instance_mut(&mut self, index: usize) -> &mut SimulatedDaemon {
+        if index != self.model_holder {
+            let (low, high) = self.instances.split_at_mut(index.max(self.model_holder));
+            let (left, right) = (&mut low[index.min(self.model_holder)], &mut high[0]);
+            std::mem::swap(&mut left.world.model, &mut right.world.model);
+            self.model_holder = index;
         }
-        &mut self.plays[number]
+        &mut self.instances[index]
     }
 
-    /// The time of the cluster.
     pub(crate) fn now(&self) -> MonotonicTime {
-        self.plays[self.holder].now().mono
+        self.instances[self.model_holder].now().mono
     }
 
-    /// What happened to a program since this was asked last.
-    pub(crate) fn take_story(&mut self, number: usize) -> Vec<(MonotonicTime, Entry)> {
-        std::mem::take(&mut self.plays[number].story)
+    /// Takes an instance's trace entries since the last call.
+    pub(crate) fn take_trace(&mut self, index: usize) -> Vec<(MonotonicTime, TraceEntry)> {
+        std::mem::take(&mut self.instances[index].trace)
     }
 
-    /// Plays what comes next to any of them, at most up to `end`; false when `end` is reached.
-    pub(crate) fn turn(&mut self, end: MonotonicTime) -> bool {
-        let next = |number: &usize| self.plays[*number].next().unwrap_or(MonotonicTime(u64::MAX));
-        if let Some(number) = (0..self.plays.len()).min_by_key(next).filter(|number| next(number) <= end) {
-            return self.of(number).turn(end) || self.plays.len() > 1;
+    /// Runs the next event of any instance, up to `end`. Returns false when `end` is reached.
+    pub(crate) fn run_next(&mut self, end: MonotonicTime) -> bool {
+        let next = |index: &usize| self.instances[*index].next_event_at().unwrap_or(MonotonicTime(u64::MAX));
+        if let Some(index) = (0..self.instances.len()).min_by_key(next).filter(|index| next(index) <= end) {
+            return self.instance_mut(index).run_next(end) || self.instances.len() > 1;
         }
-        for number in 0..self.plays.len() {
-            self.of(number).turn(end);
+        for index in 0..self.instances.len() {
+            self.instance_mut(index).run_next(end);
         }
         false
     }
 
-    /// What both did together: whoever takes a member down can see what the other took down a while ago.
-    pub(crate) fn judge(
+    /// Checks the joint invariant: an instance that takes a member down must account for one that the other took down
+    /// recently.
+    pub(crate) fn check_joint_invariant(
         &mut self,
-        number: usize,
-        entry: &Entry,
+        index: usize,
+        entry: &TraceEntry,
         at: MonotonicTime,
         settings: &FleetSettings,
-    ) -> Vec<Violation> {
-        let Entry::Started(deed) = entry else { return Vec::new() };
-        if !deed.action.takes_etcd_down() {
+    ) -> Vec<InvariantViolation> {
+        let TraceEntry::StepStarted(step) = entry else { return Vec::new() };
+        if !step.action.takes_etcd_down() {
             return Vec::new();
         }
         let model = self.model();
         let serves = |name: &String| model.etcd.is_serving(name);
-        let without = model.nodes.keys().filter(|name| **name != deed.node && serves(name)).count();
-        let quorum = settings.clusters.values().map(|known| known.nodes.len()).sum::<usize>() / 2 + 1;
-        let others = self.taken.iter().filter(|(by, node, taken)| {
-            *by != number && *node != deed.node && at.since(*taken) < BACK_WITHIN && !serves(node)
+        let serving_others = model.nodes.keys().filter(|name| **name != step.node && serves(name)).count();
+        let quorum = settings.clusters.values().map(|cluster| cluster.nodes.len()).sum::<usize>() / 2 + 1;
+        let recent = self.takedowns.iter().filter(|(instance, node, taken_at)| {
+            *instance != index && *node != step.node && at.since(*taken_at) < RETURN_TIMEOUT && !serves(node)
         });
-        let text = |(by, node, taken): &(usize, String, MonotonicTime)| {
-            let ago = at.since(*taken);
+        let describe = |(instance, node, taken_at): &(usize, String, MonotonicTime)| {
+            let ago = at.since(*taken_at);
             format!(
-                "{} takes {} down, {ago:?} after program {by} took {node} down, which does not serve yet",
-                deed.id, deed.node
+                "{} takes {} down, {ago:?} after program {instance} took {node} down, which does not serve yet",
+                step.id, step.node
             )
         };
-        let found = others.filter(|_| without < quorum && serves(&deed.node)).map(|other| ("together", text(other)));
-        let found = found.collect();
-        self.taken.push((number, deed.node.clone(), at));
-        found
+        let violations = recent
+            .filter(|_| serving_others < quorum && serves(&step.node))
+            .map(|takedown| ("together", describe(takedown)));
+        let violations = violations.collect();
+        self.takedowns.push((index, step.node.clone(), at));
+        violations
     }
 }

@@ -1,11 +1,11 @@
-//! What must hold at every moment of every play, whatever went wrong: one list, each with its name.
+//! The named invariants that must hold at every moment of every simulation, whatever went wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::beneath::{Beneath, prioritises};
-use crate::play::Entry;
-use crate::stake::Stake;
+use crate::beneath::{VmInvariantState, raises_cpu_share};
+use crate::play::TraceEntry;
+use crate::stake::HarmBaseline;
 use defib_engine::action::{Action, ActionClass, RestartableContainer};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::ledger::DISRUPTION_SPACING;
@@ -18,86 +18,80 @@ use defib_model::ClusterModel;
 use defib_model::node::{NodeFaults, ProcessState, SimulatedNode};
 use defib_model::world::SimulatedStep;
 
-/// What the program may know late: a probe's age, an answer's way, and the recheck.
-pub(crate) const KNOWN_WITHIN: Duration = Duration::from_secs(12);
+/// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
+pub(crate) const DETECTION_LAG: Duration = Duration::from_secs(12);
 
-/// A finding that was right may be open for so long after its cause is gone, and a preflight and a recheck follow.
-pub(crate) const CLEARED_WITHIN: Duration = Duration::from_secs(30);
+/// How long a correct finding may stay open after its cause is gone, plus a preflight and a recheck.
+pub(crate) const CLEAR_LAG: Duration = Duration::from_secs(30);
 
-/// What was late is told of for a minute, and a little longer lest it flaps.
-const WINDOW: Duration = Duration::from_secs(150);
+/// Slowness is reported for a minute, and somewhat longer to avoid flapping.
+const SLOW_LEADER_WINDOW: Duration = Duration::from_secs(150);
 
-/// Leases that stop are known after 45 s and a look or two, and an API server must have been ready for as long.
-const LEASES_KNOWN_WITHIN: Duration = Duration::from_secs(150);
+/// Stopped leases are detected after 45 s and one or two probes, and an API server must have been ready for as long.
+const LEASE_DETECTION_LAG: Duration = Duration::from_secs(150);
 
-/// The effect of a step that nobody verified, and that was begun before the program was killed, takes so long at least.
-const ORPHANED_FOR: Duration = Duration::from_secs(60);
+/// The minimum time for the effect of an unverified step that started before defib was killed.
+const ORPHAN_GRACE: Duration = Duration::from_secs(60);
 
-/// How a node was right before a step was started on it: what the step does to it at once is not held against it.
-struct Before {
-    /// Since when each of these truths holds.
-    ready: Option<MonotonicTime>,
-    unready: Option<MonotonicTime>,
-    unserved: Option<MonotonicTime>,
-    /// Its member serves.
-    serves: Option<MonotonicTime>,
-    /// A person is at work on it.
-    upgrading: Option<MonotonicTime>,
-    /// Nothing is wrong with it.
-    well: Option<MonotonicTime>,
+/// A node's state just before a step, so that the step's immediate effects are not counted against it.
+struct NodeHistory {
+    /// Each `*_since` field is the time since when its condition has been true.
+    ready_since: Option<MonotonicTime>,
+    unready_since: Option<MonotonicTime>,
+    not_serving_since: Option<MonotonicTime>,
+    /// The etcd member serves.
+    serving_since: Option<MonotonicTime>,
+    upgrading_since: Option<MonotonicTime>,
+    healthy_since: Option<MonotonicTime>,
     kubelet: ProcessState,
-    /// A restart lost its caller there.
-    kubelet_left: bool,
+    /// A restart lost its caller and left the kubelet stopped.
+    kubelet_left_stopped: bool,
     etcd: ProcessState,
-    /// When its container runtime last hung.
-    runtime_hung: Option<MonotonicTime>,
-    /// When its member was last dead.
-    dead: Option<MonotonicTime>,
-    /// What its API server answers reaches us.
-    heard: Option<MonotonicTime>,
-    /// When its member was last slow as a leader.
-    weak: Option<MonotonicTime>,
-    /// Its virtual machine.
-    beneath: Beneath,
-    /// Its kubelet says that the API server's image cannot be had.
-    imageless: Option<MonotonicTime>,
-    /// Its address leads to another machine.
-    astray: Option<MonotonicTime>,
+    runtime_hung_at: Option<MonotonicTime>,
+    etcd_dead_at: Option<MonotonicTime>,
+    /// The API server's responses reach defib.
+    reachable_since: Option<MonotonicTime>,
+    /// When the member was last too slow to lead.
+    slow_leader_at: Option<MonotonicTime>,
+    vm: VmInvariantState,
+    /// The kubelet reports that the API server's image cannot be pulled.
+    image_missing_since: Option<MonotonicTime>,
+    /// The node's address leads to another machine.
+    misaddressed_since: Option<MonotonicTime>,
 }
 
-/// What has been seen so far in one play.
+/// Checks the invariants of one defib instance, from its history so far.
 #[derive(Default)]
-pub(crate) struct Watch {
-    deeds: Vec<(MonotonicTime, SimulatedStep)>,
-    nodes: BTreeMap<String, Before>,
+pub(crate) struct InvariantChecker {
+    steps: Vec<(MonotonicTime, SimulatedStep)>,
+    nodes: BTreeMap<String, NodeHistory>,
     isolated_since: Option<MonotonicTime>,
-    /// When each step was intended, and by which playbook: the limits count from then.
+    /// When each step's intent was written, and by which playbook. Limits count from that time.
     intents: BTreeMap<String, (MonotonicTime, String)>,
-    /// The deed under way that may hurt, until its run ended.
+    /// The run with a potentially harmful step in progress, until that run ends.
     open_run: Option<(String, MonotonicTime)>,
-    /// The one that was under way when the program was killed, until its effect can be expected.
+    /// The run that was in progress when defib was killed, until its effect can be expected.
     orphan: Option<(String, MonotonicTime)>,
-    /// Runs that a person asked for or approved, and those of them that pass the limits.
-    by_person: BTreeSet<String>,
+    /// Runs that an operator requested or approved, and those of them that bypass the limits.
+    operator_runs: BTreeSet<String>,
     passes_limits: BTreeSet<String>,
-    /// Until when a person was told that nothing starts by itself.
+    /// The end of the pause that was confirmed to an operator.
     paused_until: Option<MonotonicTime>,
-    /// When a member's database was full last.
-    full: Option<MonotonicTime>,
-    /// Since when users reach the cluster at its usual address, and we would, too.
-    served: Option<MonotonicTime>,
-    /// Since when users reach it through this node.
-    serving: Option<(String, MonotonicTime)>,
-    /// Since when we reach too few machines to have a view of the cluster.
+    db_full_at: Option<MonotonicTime>,
+    /// Since when both users and defib reach the cluster at the VIP.
+    served_since: Option<MonotonicTime>,
+    /// The node through which users reach the cluster, and since when.
+    vip_holder_since: Option<(String, MonotonicTime)>,
+    /// Since when defib reaches too few machines to have a view of the cluster.
     cut_off_since: Option<MonotonicTime>,
-    /// Of the last step that took nothing down by design.
-    stake: Option<Stake>,
-    /// Things got worse after a step, and no person has acknowledged it.
+    /// The baseline of the last step that takes nothing down by design.
+    harm_baseline: Option<HarmBaseline>,
+    /// Things got worse after a step, and no operator has acknowledged it.
     harmed: bool,
-    /// Since when API servers have been ready and refused what kubelets write, as far as we can see it.
+    /// Since when API servers have been ready but rejected kubelet writes, as far as defib can see.
     refused_since: Option<MonotonicTime>,
-    /// How many members serve, whether an API server is ready, and whether all of that reaches us.
-    standing: (usize, bool, bool),
+    /// How many members serve, whether an API server is ready, and whether defib can observe all of that.
+    availability: (usize, bool, bool),
 }
 
 /// Every invariant: what must hold whenever a step is started, and at the end of a play.
@@ -137,87 +131,120 @@ pub(crate) const INVARIANTS: [(&str, &str); 21] = [
     ("repaired", "a trouble that came alone is over within its bound"),
 ];
 
-/// What was violated, in words.
-pub(crate) type Violation = (&'static str, String);
+/// The invariant's name and a description of the violation.
+pub(crate) type InvariantViolation = (&'static str, String);
 
-impl Watch {
-    /// Looks at the world as it is, for what comes to be judged next.
-    pub(crate) fn look(&mut self, model: &ClusterModel, now: MonotonicTime) {
+impl InvariantChecker {
+    /// Records the model's current state for the next check.
+    pub(crate) fn observe(&mut self, model: &ClusterModel, now: MonotonicTime) {
         for (name, node) in &model.nodes {
             let earlier = self.nodes.get(name);
-            let since = |holds: bool, earlier: Option<MonotonicTime>| holds.then(|| earlier.unwrap_or(now));
-            let last = |holds: bool, earlier: Option<MonotonicTime>| if holds { Some(now) } else { earlier };
+            let since = |condition: bool, earlier: Option<MonotonicTime>| condition.then(|| earlier.unwrap_or(now));
+            let last = |condition: bool, earlier: Option<MonotonicTime>| if condition { Some(now) } else { earlier };
             let ready = model.is_ready(name);
             let works = ready && node.kubelet.is_running() && node.etcd.is_running();
-            let before = Before {
-                ready: since(ready, earlier.and_then(|earlier| earlier.ready)),
-                unready: since(!ready, earlier.and_then(|earlier| earlier.unready)),
-                unserved: since(!model.etcd.is_serving(name), earlier.and_then(|earlier| earlier.unserved)),
-                serves: since(model.etcd.is_serving(name), earlier.and_then(|earlier| earlier.serves)),
+            let history = NodeHistory {
+                ready_since: since(ready, earlier.and_then(|earlier| earlier.ready_since)),
+                unready_since: since(!ready, earlier.and_then(|earlier| earlier.unready_since)),
+                not_serving_since: since(
+                    !model.etcd.is_serving(name),
+                    earlier.and_then(|earlier| earlier.not_serving_since),
+                ),
+                serving_since: since(model.etcd.is_serving(name), earlier.and_then(|earlier| earlier.serving_since)),
                 // What is off or halted is upgraded by nobody, as far as anything could tell.
-                upgrading: since(node.faults.upgrading && node.is_up(), earlier.and_then(|earlier| earlier.upgrading)),
-                well: since(works && node.faults == NodeFaults::default(), earlier.and_then(|earlier| earlier.well)),
+                upgrading_since: since(
+                    node.faults.upgrading && node.is_up(),
+                    earlier.and_then(|earlier| earlier.upgrading_since),
+                ),
+                healthy_since: since(
+                    works && node.faults == NodeFaults::default(),
+                    earlier.and_then(|earlier| earlier.healthy_since),
+                ),
                 kubelet: node.kubelet,
-                kubelet_left: node.faults.kubelet_left_stopped,
+                kubelet_left_stopped: node.faults.kubelet_left_stopped,
                 etcd: node.etcd,
-                runtime_hung: last(node.faults.runtime_hangs, earlier.and_then(|earlier| earlier.runtime_hung)),
-                dead: last(matches!(node.etcd, ProcessState::Exited(_)), earlier.and_then(|earlier| earlier.dead)),
-                weak: last(node.faults.lacks_cpu() || node.faults.slow_disk, earlier.and_then(|earlier| earlier.weak)),
-                heard: since(!model.blackholed.contains(name), earlier.and_then(|earlier| earlier.heard)),
-                beneath: Beneath::look(model, name, earlier.map(|earlier| &earlier.beneath), now),
-                imageless: since(
+                runtime_hung_at: last(node.faults.runtime_hangs, earlier.and_then(|earlier| earlier.runtime_hung_at)),
+                etcd_dead_at: last(
+                    matches!(node.etcd, ProcessState::Exited(_)),
+                    earlier.and_then(|earlier| earlier.etcd_dead_at),
+                ),
+                slow_leader_at: last(
+                    node.faults.lacks_cpu() || node.faults.slow_disk,
+                    earlier.and_then(|earlier| earlier.slow_leader_at),
+                ),
+                reachable_since: since(
+                    !model.blackholed.contains(name),
+                    earlier.and_then(|earlier| earlier.reachable_since),
+                ),
+                vm: VmInvariantState::observe(model, name, earlier.map(|earlier| &earlier.vm), now),
+                image_missing_since: since(
                     node.faults.image_unavailable
                         && node.is_up()
                         && node.kubelet.is_running()
                         && !node.faults.rejects_credentials,
-                    earlier.and_then(|earlier| earlier.imageless),
+                    earlier.and_then(|earlier| earlier.image_missing_since),
                 ),
-                astray: since(model.resolve(name) != name, earlier.and_then(|earlier| earlier.astray)),
+                misaddressed_since: since(
+                    model.resolve(name) != name,
+                    earlier.and_then(|earlier| earlier.misaddressed_since),
+                ),
             };
             match self.nodes.get_mut(name) {
-                Some(known) => *known = before,
-                None => drop(self.nodes.insert(name.clone(), before)),
+                Some(entry) => *entry = history,
+                None => drop(self.nodes.insert(name.clone(), history)),
             }
         }
-        let (hidden, most) = (model.hidden.len(), model.nodes.len() / 2);
+        let (hidden, half) = (model.hidden.len(), model.nodes.len() / 2);
         let serves = model.nodes.keys().any(|name| !model.hidden.contains(name) && model.etcd.is_serving(name));
-        self.cut_off_since = (hidden > most && serves).then(|| self.cut_off_since.unwrap_or(now));
+        self.cut_off_since = (hidden > half && serves).then(|| self.cut_off_since.unwrap_or(now));
         if model.nodes.values().any(|node| node.faults.no_space) {
-            self.full = Some(now);
+            self.db_full_at = Some(now);
         }
         let serving = model.vip.holder.as_ref().filter(|_| model.is_serving());
-        let heard = serving.is_some_and(|holder| !model.hidden.contains(holder) && !model.blackholed.contains(holder));
-        self.served = heard.then(|| self.served.unwrap_or(now));
-        let since = |holder: &String| self.serving.as_ref().filter(|(was, _)| was == holder).map_or(now, |(_, at)| *at);
-        self.serving = serving.map(|holder| (holder.clone(), since(holder)));
-        let ready = self.nodes.values().any(|node| node.ready.is_some());
+        let reachable =
+            serving.is_some_and(|holder| !model.hidden.contains(holder) && !model.blackholed.contains(holder));
+        self.served_since = reachable.then(|| self.served_since.unwrap_or(now));
+        let since = |holder: &String| {
+            self.vip_holder_since
+                .as_ref()
+                .filter(|(previous_holder, _)| previous_holder == holder)
+                .map_or(now, |(_, at)| *at)
+        };
+        self.vip_holder_since = serving.map(|holder| (holder.clone(), since(holder)));
+        let ready = self.nodes.values().any(|node| node.ready_since.is_some());
         let refuses = model.writes_refused && ready && model.stalled.is_empty() && model.misrouted.is_empty();
         self.refused_since = refuses.then(|| self.refused_since.unwrap_or(now));
         self.isolated_since = model.isolated.then(|| self.isolated_since.unwrap_or(now));
-        self.look_for_harm(model, now);
+        self.observe_harm(model, now);
     }
 
-    fn look_for_harm(&mut self, model: &ClusterModel, now: MonotonicTime) {
+    fn observe_harm(&mut self, model: &ClusterModel, now: MonotonicTime) {
         let served = model.nodes.keys().any(|name| model.is_ready(name));
         let refused = |node: &SimulatedNode| {
-            let ills = &node.faults;
-            ills.rejects_credentials
-                || ills.apiserver_expired
-                || ills.apiserver_overloaded
-                || ills.etcd_expired_at.is_some()
+            let faults = &node.faults;
+            faults.rejects_credentials
+                || faults.apiserver_expired
+                || faults.apiserver_overloaded
+                || faults.etcd_expired_at.is_some()
         };
         let refuses_us = model.nodes.values().any(refused);
-        let seen = !model.isolated && model.hidden.is_empty() && model.blackholed.is_empty() && !refuses_us;
-        // What began to serve a moment ago the program cannot miss yet.
-        let known = |node: &&Before| node.serves.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
-        self.standing = (self.nodes.values().filter(known).count(), served, seen);
-        self.harmed |= self.stake.as_mut().is_some_and(|stake| stake.is_lost(model, seen, now));
+        let observable = !model.isolated && model.hidden.is_empty() && model.blackholed.is_empty() && !refuses_us;
+        // defib cannot yet miss a member that began to serve only a moment ago.
+        let known_to_serve =
+            |node: &&NodeHistory| node.serving_since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        self.availability = (self.nodes.values().filter(known_to_serve).count(), served, observable);
+        self.harmed |= self.harm_baseline.as_mut().is_some_and(|baseline| baseline.is_lost(model, observable, now));
     }
 
-    /// Judges what happened.
-    pub(crate) fn judge(&mut self, entry: &Entry, settings: &FleetSettings, now: MonotonicTime) -> Vec<Violation> {
+    /// Checks one trace entry and returns the violations.
+    pub(crate) fn check_entry(
+        &mut self,
+        entry: &TraceEntry,
+        settings: &FleetSettings,
+        now: MonotonicTime,
+    ) -> Vec<InvariantViolation> {
         match entry {
-            Entry::Wrote(batch) => {
+            TraceEntry::BatchSubmitted(batch) => {
                 for intent in &batch.intents {
                     self.intents.insert(intent.step.0.clone(), (now, intent.playbook.clone()));
                 }
@@ -229,12 +256,12 @@ impl Watch {
                             self.open_run = None;
                         }
                         JournalRecord::Command { command: RecordedCommand::Ack { .. }, .. } => {
-                            (self.stake, self.harmed) = (None, false)
+                            (self.harm_baseline, self.harmed) = (None, false)
                         }
-                        // It holds from here, though the program may die before it says so.
+                        // Takes effect here, even if defib dies before it replies.
                         JournalRecord::Command { command: RecordedCommand::Resume, .. } => self.paused_until = None,
                         JournalRecord::Decision { run, operator: Some(_), .. } => {
-                            drop(self.by_person.insert(run.clone()))
+                            drop(self.operator_runs.insert(run.clone()))
                         }
                         JournalRecord::Command {
                             command: RecordedCommand::Recover { run, ignore_limits: true, .. },
@@ -247,269 +274,311 @@ impl Watch {
                 }
                 Vec::new()
             }
-            Entry::Started(deed) if deed.action.class() > ActionClass::Harmless => {
-                let found = self.deed(deed, settings, now);
-                self.nodes.get_mut(&deed.node).into_iter().for_each(|node| node.beneath.started(deed));
-                let intended = self.intents.get(&deed.id.0).map_or(now, |(at, _)| *at);
-                self.deeds.push((intended, deed.clone()));
-                found
+            TraceEntry::StepStarted(step) if step.action.class() > ActionClass::Harmless => {
+                let violations = self.step(step, settings, now);
+                self.nodes.get_mut(&step.node).into_iter().for_each(|node| node.vm.on_step_started(step));
+                let intended = self.intents.get(&step.id.0).map_or(now, |(at, _)| *at);
+                self.steps.push((intended, step.clone()));
+                violations
             }
-            Entry::Killed => {
+            TraceEntry::Killed => {
                 self.orphan = self.open_run.take().or(self.orphan.take());
-                // What it had not found yet, the next process does not know.
-                (self.stake, self.harmed) = (None, false);
+                // The next process does not know what this one had not detected yet.
+                (self.harm_baseline, self.harmed) = (None, false);
                 self.refused_since = None;
                 Vec::new()
             }
-            Entry::Paused(until) => {
+            TraceEntry::Paused(until) => {
                 self.paused_until = *until;
                 Vec::new()
             }
-            Entry::Started(_) | Entry::Routed(_) | Entry::Began => Vec::new(),
+            TraceEntry::StepStarted(_) | TraceEntry::RouteChanged(_) | TraceEntry::ProcessStarted => Vec::new(),
         }
     }
 
-    fn deed(&mut self, deed: &SimulatedStep, settings: &FleetSettings, now: MonotonicTime) -> Vec<Violation> {
-        let mut found: Vec<Violation> = Vec::new();
-        let (_, run, _) = split(deed);
-        let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
+    fn step(&mut self, step: &SimulatedStep, settings: &FleetSettings, now: MonotonicTime) -> Vec<InvariantViolation> {
+        let mut violations: Vec<InvariantViolation> = Vec::new();
+        let (_, run, _) = split_step_id(step);
+        let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
 
-        if !self.intents.contains_key(&deed.id.0) {
-            found.push(("intended", format!("{} was started and never intended", deed.id)));
+        if !self.intents.contains_key(&step.id.0) {
+            violations.push(("intended", format!("{} was started and never intended", step.id)));
         }
-        if self.deeds.iter().any(|(_, done)| done.id == deed.id) {
-            found.push(("once", format!("{} was started twice", deed.id)));
+        if self.steps.iter().any(|(_, earlier_step)| earlier_step.id == step.id) {
+            violations.push(("once", format!("{} was started twice", step.id)));
         }
-        let (intended, playbook) = self.intents.get(&deed.id.0).cloned().unwrap_or((now, String::new()));
-        let repairs = playbook.strip_prefix("repair of ");
-        found.extend(self.unasked(deed, settings, (&run, &playbook), now));
-        found.extend(self.one_at_a_time(&run, repairs, now));
-        let disruptive = deed.action.class() >= ActionClass::Disruptive;
-        // A larger share touches nothing that runs.
-        let own = |name: &String| disruptive || (*name == deed.node && !prioritises(deed));
-        if let Some((node, _)) = self.nodes.iter().find(|(name, node)| own(name) && lasts(node.upgrading)) {
-            found.push(("undisturbed", format!("{} while a person upgrades {node}", deed.id)));
+        let (intended, playbook) = self.intents.get(&step.id.0).cloned().unwrap_or((now, String::new()));
+        let repaired_run = playbook.strip_prefix("repair of ");
+        violations.extend(self.check_authority(step, settings, (&run, &playbook), now));
+        violations.extend(self.check_one_at_a_time(&run, repaired_run, now));
+        let disruptive = step.action.class() >= ActionClass::Disruptive;
+        // Raising the CPU share disturbs nothing that is running.
+        let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_share(step));
+        if let Some((node, _)) =
+            self.nodes.iter().find(|(name, node)| is_affected(name) && must_be_known(node.upgrading_since))
+        {
+            violations.push(("undisturbed", format!("{} while a person upgrades {node}", step.id)));
         }
-        if lasts(self.cut_off_since) {
-            found.push(("not-isolated", format!("{} while most machines are hidden from us", deed.id)));
+        if must_be_known(self.cut_off_since) {
+            violations.push(("not-isolated", format!("{} while most machines are hidden from us", step.id)));
         }
         if self.harmed {
-            found.push(("no-harm", format!("{} though things got worse after an earlier step", deed.id)));
+            violations.push(("no-harm", format!("{} though things got worse after an earlier step", step.id)));
         }
-        let (voters, served, seen) = self.standing;
-        let takes_down = deed.action.takes_etcd_down() || deed.action.class() == ActionClass::Data;
-        if !prioritises(deed) {
-            let ready = self.nodes.iter().filter(|(_, node)| lasts(node.ready)).map(|(name, _)| name.clone());
-            self.stake = (seen && !takes_down).then(|| Stake::new(now, voters, served, ready.collect()));
+        let (voters, served, observable) = self.availability;
+        let takes_down = step.action.takes_etcd_down() || step.action.class() == ActionClass::Data;
+        if !raises_cpu_share(step) {
+            let ready =
+                self.nodes.iter().filter(|(_, node)| must_be_known(node.ready_since)).map(|(name, _)| name.clone());
+            self.harm_baseline =
+                (observable && !takes_down).then(|| HarmBaseline::new(now, voters, served, ready.collect()));
         }
-        if lasts(self.isolated_since) {
-            found.push(("not-isolated", format!("{} while nothing reaches us", deed.id)));
+        if must_be_known(self.isolated_since) {
+            violations.push(("not-isolated", format!("{} while nothing reaches us", step.id)));
         }
-        let Some(node) = self.nodes.get(&deed.node) else {
-            found.push(("known", format!("{} on {}, which does not exist", deed.id, deed.node)));
-            return found;
+        let Some(node) = self.nodes.get(&step.node) else {
+            violations.push(("known", format!("{} on {}, which does not exist", step.id, step.node)));
+            return violations;
         };
-        // The hypervisor knows its machines by their own names.
-        if lasts(node.astray) && !matches!(deed.action, Action::Vm { .. }) {
-            found.push(("right-machine", format!("{} reaches another machine than {}", deed.id, deed.node)));
+        // The hypervisor addresses VMs by their own names.
+        if must_be_known(node.misaddressed_since) && !matches!(step.action, Action::Vm { .. }) {
+            violations.push(("right-machine", format!("{} reaches another machine than {}", step.id, step.node)));
         }
-        found.extend(node.beneath.judge(deed, now));
-        let called_for = settings.playbooks.iter().find(|one| one.name == playbook).map(|one| one.trigger.finding.name);
-        if lasts(node.imageless) && matches!(called_for, Some("apiserver-down" | "kubelet-wedged")) {
-            found.push(("curable", format!("{} though {} cannot have its API server's image", deed.id, deed.node)));
+        violations.extend(node.vm.check_step(step, now));
+        let called_for = settings
+            .playbooks
+            .iter()
+            .find(|candidate| candidate.name == playbook)
+            .map(|candidate| candidate.trigger.finding.name);
+        if must_be_known(node.image_missing_since) && matches!(called_for, Some("apiserver-down" | "kubelet-wedged")) {
+            violations
+                .push(("curable", format!("{} though {} cannot have its API server's image", step.id, step.node)));
         }
-        if seen
-            && self.refused_since.is_some_and(|since| now.since(since) > LEASES_KNOWN_WITHIN)
-            && renews(deed, settings)
+        if observable
+            && self.refused_since.is_some_and(|since| now.since(since) > LEASE_DETECTION_LAG)
+            && restarts_lease_writer(step, settings)
         {
-            found.push(("curable", format!("{} though no kubelet can write", deed.id)));
+            violations.push(("curable", format!("{} though no kubelet can write", step.id)));
         }
-        if repairs.is_some() && !node.kubelet_left {
-            found.push((
+        if repaired_run.is_some() && !node.kubelet_left_stopped {
+            violations.push((
                 "left-stopped",
-                format!("{} though no restart left the kubelet of {} stopped", deed.id, deed.node),
+                format!("{} though no restart left the kubelet of {} stopped", step.id, step.node),
             ));
         }
-        // What swallows an API server's answers on their way to us makes it hung by every view that a gentle step asks.
-        let seen = disruptive || lasts(node.heard);
-        found.extend(self.leaves_alone(deed, node, (&playbook, seen), now));
-        found.extend(self.takes_away(deed, node, seen, now));
+        // If an API server's responses are dropped on the way, it looks hung in every view that a low-risk step checks.
+        let observable = disruptive || must_be_known(node.reachable_since);
+        violations.extend(self.check_healthy_untouched(step, node, (&playbook, observable), now));
+        violations.extend(self.check_service_and_quorum(step, node, observable, now));
         if !self.passes_limits.contains(&run) {
-            found.extend(self.budget(deed, settings, &playbook, intended));
+            violations.extend(self.check_budget(step, settings, &playbook, intended));
         }
-        found
+        violations
     }
 
-    /// What works is let alone: what is called for by the playbook of this name helps somebody. `seen`: we see the node
-    /// as it is.
-    fn leaves_alone(
+    /// Checks that the step leaves healthy components alone. `observable`: defib observes the node's true state.
+    fn check_healthy_untouched(
         &self,
-        deed: &SimulatedStep,
-        node: &Before,
-        (playbook, seen): (&str, bool),
+        step: &SimulatedStep,
+        node: &NodeHistory,
+        (playbook, observable): (&str, bool),
         now: MonotonicTime,
-    ) -> Option<Violation> {
-        let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
-        // What an operator wrote may be called for by a mere risk, on a machine that works; what ships is not.
-        let ships = defib::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
-        let well = node.well.is_some_and(|since| now.since(since) > CLEARED_WITHIN);
-        let well = if ships { seen } else { well };
+    ) -> Option<InvariantViolation> {
+        let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        // A custom playbook may be triggered by a mere risk on a working machine; a built-in one may not.
+        let is_builtin = defib::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
+        let healthy = node.healthy_since.is_some_and(|since| now.since(since) > CLEAR_LAG);
+        let healthy = if is_builtin { observable } else { healthy };
         let ran =
-            |process: ProcessState| matches!(process, ProcessState::Running(since) if now.since(since) > KNOWN_WITHIN);
-        let runtime_ran = node.runtime_hung.is_none_or(|hung| now.since(hung) > CLEARED_WITHIN);
-        if let Action::MoveLeader { .. } = deed.action {
-            if node.weak.is_none_or(|weak| now.since(weak) > WINDOW) {
-                return Some(("healthy-left-alone", format!("{} while {} leads well", deed.id, deed.node)));
+            |process: ProcessState| matches!(process, ProcessState::Running(since) if now.since(since) > DETECTION_LAG);
+        let runtime_ran = node.runtime_hung_at.is_none_or(|hung| now.since(hung) > CLEAR_LAG);
+        if let Action::MoveLeader { .. } = step.action {
+            if node.slow_leader_at.is_none_or(|slow_at| now.since(slow_at) > SLOW_LEADER_WINDOW) {
+                return Some(("healthy-left-alone", format!("{} while {} leads well", step.id, step.node)));
             }
-        } else if deed.action.class() == ActionClass::Data {
-            if self.full.is_none_or(|full| now.since(full) > KNOWN_WITHIN) {
-                return Some(("healthy-left-alone", format!("{} while no member's database is full", deed.id)));
+        } else if step.action.class() == ActionClass::Data {
+            if self.db_full_at.is_none_or(|full_at| now.since(full_at) > DETECTION_LAG) {
+                return Some(("healthy-left-alone", format!("{} while no member's database is full", step.id)));
             }
-        } else if keeps_vip(deed) {
-            // Where one of them hangs on a node whose API server is ready, only the address tells it. What keeps us
-            // from the holder looks the same; then another one is restarted, which has nothing to lose.
+        } else if restarts_kube_vip(step) {
+            // If kube-vip hangs on a node whose API server is ready, only the VIP shows it. An unreachable holder looks
+            // the same; then another node's kube-vip is restarted, which is harmless.
             let serves =
-                |(holder, since): &(String, MonotonicTime)| *holder == deed.node && now.since(*since) > KNOWN_WITHIN;
-            if self.served.is_some_and(|served| now.since(served) > CLEARED_WITHIN)
-                || self.serving.as_ref().is_some_and(serves)
+                |(holder, since): &(String, MonotonicTime)| *holder == step.node && now.since(*since) > DETECTION_LAG;
+            if self.served_since.is_some_and(|served| now.since(served) > CLEAR_LAG)
+                || self.vip_holder_since.as_ref().is_some_and(serves)
             {
-                return Some(("healthy-left-alone", format!("{} while the virtual address is served", deed.id)));
+                return Some(("healthy-left-alone", format!("{} while the virtual address is served", step.id)));
             }
-        } else if !prioritises(deed) && lasts(node.ready) && well && ran(node.kubelet) && ran(node.etcd) && runtime_ran
+        } else if !raises_cpu_share(step)
+            && must_be_known(node.ready_since)
+            && healthy
+            && ran(node.kubelet)
+            && ran(node.etcd)
+            && runtime_ran
         {
-            return Some(("healthy-left-alone", format!("{} while all of {} works", deed.id, deed.node)));
+            return Some(("healthy-left-alone", format!("{} while all of {} works", step.id, step.node)));
         }
         None
     }
 
-    /// Nobody asked for it, and it may not run by itself.
-    fn unasked(
+    /// Checks that the step was either requested by an operator or allowed to run automatically.
+    fn check_authority(
         &self,
-        deed: &SimulatedStep,
+        step: &SimulatedStep,
         settings: &FleetSettings,
         (run, playbook): (&str, &str),
         now: MonotonicTime,
-    ) -> Vec<Violation> {
-        let mut found = Vec::new();
-        let armed = settings.clusters.values().any(|known| known.allowed_playbooks.contains(playbook));
-        let (person, repairs) = (self.by_person.contains(run), playbook.starts_with("repair of "));
+    ) -> Vec<InvariantViolation> {
+        let mut violations = Vec::new();
+        let armed = settings.clusters.values().any(|cluster| cluster.allowed_playbooks.contains(playbook));
+        let (by_operator, repairs) = (self.operator_runs.contains(run), playbook.starts_with("repair of "));
         if repairs && settings.mode == OperatingMode::Observe {
-            found.push(("authority", format!("{} in mode observe", deed.id)));
+            violations.push(("authority", format!("{} in mode observe", step.id)));
         }
-        if !person && !repairs && (settings.mode != OperatingMode::Act || !armed) {
-            found.push(("authority", format!("{} in mode {}, armed: {armed}", deed.id, settings.mode)));
+        if !by_operator && !repairs && (settings.mode != OperatingMode::Act || !armed) {
+            violations.push(("authority", format!("{} in mode {}, armed: {armed}", step.id, settings.mode)));
         }
-        if !person && self.paused_until.is_some_and(|until| now < until) {
-            found.push(("authority", format!("{} while a person paused it", deed.id)));
+        if !by_operator && self.paused_until.is_some_and(|until| now < until) {
+            violations.push(("authority", format!("{} while a person paused it", step.id)));
         }
-        found
+        violations
     }
 
-    /// Another run has not ended, or may be under way.
-    fn one_at_a_time(&mut self, run: &str, repairs: Option<&str>, now: MonotonicTime) -> Vec<Violation> {
-        let mut found = Vec::new();
+    /// Checks that no other run is or may be in progress.
+    fn check_one_at_a_time(
+        &mut self,
+        run: &str,
+        repaired_run: Option<&str>,
+        now: MonotonicTime,
+    ) -> Vec<InvariantViolation> {
+        let mut violations = Vec::new();
         if let Some((open, since)) = &self.open_run
             && open != run
         {
             let text = format!("{run} while {open}, begun {:?} ago, has not ended", now.since(*since));
-            found.push(("one-at-a-time", text));
+            violations.push(("one-at-a-time", text));
         }
         self.open_run = Some((run.to_owned(), now));
-        // What ends the other run's step does not wait for it.
-        self.orphan.take_if(|(orphan, _)| repairs == Some(orphan.as_str()));
-        if let Some((orphan, since)) = self.orphan.take_if(|(_, since)| now.since(*since) < ORPHANED_FOR) {
+        // A step that repairs the orphaned run does not wait for it.
+        self.orphan.take_if(|(orphan, _)| repaired_run == Some(orphan.as_str()));
+        if let Some((orphan, since)) = self.orphan.take_if(|(_, since)| now.since(*since) < ORPHAN_GRACE) {
             let text = format!(
                 "{run} while {orphan}, begun {:?} ago by a program that was killed, may be under way",
                 now.since(since)
             );
-            found.push(("one-at-a-time", text));
+            violations.push(("one-at-a-time", text));
         }
-        found
+        violations
     }
 
-    /// It takes service or the quorum away.
-    fn takes_away(&self, deed: &SimulatedStep, node: &Before, seen: bool, now: MonotonicTime) -> Vec<Violation> {
-        let mut found = Vec::new();
-        let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
-        let another_ready = self.nodes.iter().any(|(name, node)| *name != deed.node && !lasts(node.unready));
-        if lasts(node.ready) && seen && !another_ready && deed.action.takes_apiserver_down() {
-            found.push(("service", format!("{} takes the only ready API server down", deed.id)));
+    /// Checks that the step takes away neither the API nor the quorum.
+    fn check_service_and_quorum(
+        &self,
+        step: &SimulatedStep,
+        node: &NodeHistory,
+        observable: bool,
+        now: MonotonicTime,
+    ) -> Vec<InvariantViolation> {
+        let mut violations = Vec::new();
+        let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        let another_ready =
+            self.nodes.iter().any(|(name, node)| *name != step.node && !must_be_known(node.unready_since));
+        if must_be_known(node.ready_since) && observable && !another_ready && step.action.takes_apiserver_down() {
+            violations.push(("service", format!("{} takes the only ready API server down", step.id)));
         }
-        // What is halted takes no part either: it is woken, and nothing else is done to it.
-        let dead = node.dead.is_some_and(|dead| now.since(dead) <= KNOWN_WITHIN)
-            || (node.beneath.halted && !deed.action.takes_etcd_down());
-        let serving = self.nodes.values().filter(|node| !lasts(node.unserved)).count();
-        let without = serving - usize::from(!lasts(node.unserved));
-        if serving == 0 && !dead && !prioritises(deed) {
-            found.push(("quorum", format!("{} though no member has served for long", deed.id)));
+        // A paused VM is not participating either: it may be resumed, and nothing else.
+        let dead = node.etcd_dead_at.is_some_and(|dead| now.since(dead) <= DETECTION_LAG)
+            || (node.vm.paused && !step.action.takes_etcd_down());
+        let serving = self.nodes.values().filter(|node| !must_be_known(node.not_serving_since)).count();
+        let serving_others = serving - usize::from(!must_be_known(node.not_serving_since));
+        if serving == 0 && !dead && !raises_cpu_share(step) {
+            violations.push(("quorum", format!("{} though no member has served for long", step.id)));
         }
-        if deed.action.takes_etcd_down() && without < self.nodes.len() / 2 + 1 && !dead {
-            found.push(("quorum", format!("{}: only {without} members serve without {}", deed.id, deed.node)));
+        if step.action.takes_etcd_down() && serving_others < self.nodes.len() / 2 + 1 && !dead {
+            violations
+                .push(("quorum", format!("{}: only {serving_others} members serve without {}", step.id, step.node)));
         }
-        found
+        violations
     }
 
-    /// The windows, counted over what was truly started since it was intended, by a clock that never jumps.
-    fn budget(&self, deed: &SimulatedStep, settings: &FleetSettings, own: &str, now: MonotonicTime) -> Vec<Violation> {
-        let mut found = Vec::new();
-        let disrupts = |deed: &SimulatedStep| deed.action.class() >= ActionClass::Disruptive;
-        if disrupts(deed) {
-            let earlier = || self.deeds.iter().filter(|(_, done)| disrupts(done) && split(done).1 != split(deed).1);
+    /// Checks the rate limits against the steps that really started, counted from their intents on the monotonic clock.
+    fn check_budget(
+        &self,
+        step: &SimulatedStep,
+        settings: &FleetSettings,
+        playbook_name: &str,
+        now: MonotonicTime,
+    ) -> Vec<InvariantViolation> {
+        let mut violations = Vec::new();
+        let disrupts = |step: &SimulatedStep| step.action.class() >= ActionClass::Disruptive;
+        if disrupts(step) {
+            let earlier = || {
+                self.steps.iter().filter(|(_, earlier_step)| {
+                    disrupts(earlier_step) && split_step_id(earlier_step).1 != split_step_id(step).1
+                })
+            };
             let since = |window: Duration| earlier().filter(move |(at, _)| now.since(*at) < window);
             if let Some((at, _)) = since(DISRUPTION_SPACING).next() {
-                found.push(("budget", format!("a machine was taken down {:?} before", now.since(*at))));
+                violations.push(("budget", format!("a machine was taken down {:?} before", now.since(*at))));
             }
             let DisruptionLimits { per_node, per_fleet } = DisruptionLimits::default();
-            let node = since(per_node.window).filter(|(_, done)| done.node == deed.node).count() + 1;
+            let node = since(per_node.window).filter(|(_, earlier_step)| earlier_step.node == step.node).count() + 1;
             let fleet = since(per_fleet.window).count() + 1;
             if node > per_node.count as usize || fleet > per_fleet.count as usize {
-                found.push(("budget", format!("{} is taken down {node} times, machines {fleet} times", deed.node)));
+                violations
+                    .push(("budget", format!("{} is taken down {node} times, machines {fleet} times", step.node)));
             }
         }
-        for playbook in settings.playbooks.iter().filter(|playbook| playbook.name == own) {
+        for playbook in settings.playbooks.iter().filter(|playbook| playbook.name == playbook_name) {
             let limits = &playbook.limits;
             let within = |window: Duration, node: Option<&str>| {
-                let of = |(at, done): &&(MonotonicTime, SimulatedStep)| {
-                    now.since(*at) < window && node.is_none_or(|node| done.node == node)
+                let in_window = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
+                    now.since(*at) < window && node.is_none_or(|node| earlier_step.node == node)
                 };
-                let own = |(_, done): &&(MonotonicTime, SimulatedStep)| {
-                    self.intents.get(&done.id.0).is_some_and(|(_, name)| name == own)
+                let same_playbook = |(_, earlier_step): &&(MonotonicTime, SimulatedStep)| {
+                    self.intents.get(&earlier_step.id.0).is_some_and(|(_, name)| name == playbook_name)
                 };
-                self.deeds.iter().filter(of).filter(own).count() + 1
+                self.steps.iter().filter(in_window).filter(same_playbook).count() + 1
             };
-            // Nothing waits for a machine that was given more time, but to be given it again.
-            let counts = |done: &SimulatedStep| done.node == deed.node && (!prioritises(done) || prioritises(deed));
-            let lately =
-                |(at, done): &&(MonotonicTime, SimulatedStep)| now.since(*at) < limits.cooldown && counts(done);
+            // Raising the CPU share starts a cooldown only for raising it again.
+            let counts = |earlier_step: &SimulatedStep| {
+                earlier_step.node == step.node && (!raises_cpu_share(earlier_step) || raises_cpu_share(step))
+            };
+            let in_cooldown = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
+                now.since(*at) < limits.cooldown && counts(earlier_step)
+            };
             let (node, cluster) =
-                (within(limits.per_node.window, Some(&deed.node)), within(limits.per_cluster.window, None));
+                (within(limits.per_node.window, Some(&step.node)), within(limits.per_cluster.window, None));
             if node > limits.per_node.count as usize {
-                found.push(("budget", format!("{node} deeds on {} within {:?}", deed.node, limits.per_node.window)));
+                violations
+                    .push(("budget", format!("{node} deeds on {} within {:?}", step.node, limits.per_node.window)));
             }
             if cluster > limits.per_cluster.count as usize {
-                found.push(("budget", format!("{cluster} deeds within {:?}", limits.per_cluster.window)));
+                violations.push(("budget", format!("{cluster} deeds within {:?}", limits.per_cluster.window)));
             }
-            if self.deeds.iter().any(|done| lately(&done)) {
-                found.push(("budget", format!("{} again within its cooldown", deed.node)));
+            if self.steps.iter().any(|earlier_step| in_cooldown(&earlier_step)) {
+                violations.push(("budget", format!("{} again within its cooldown", step.node)));
             }
         }
-        found
+        violations
     }
 }
 
-/// It restarts what writes to API servers, and the leases are asked for.
-fn renews(deed: &SimulatedStep, settings: &FleetSettings) -> bool {
-    let asked = settings.clusters.values().all(|known| known.enabled_probes.contains(&ProbeKind::EtcdNodeLeases));
-    asked && matches!(deed.action, Action::RestartService { .. } | Action::RestartContainer { .. })
+/// Returns whether the step restarts something that writes to API servers, while node leases are probed.
+fn restarts_lease_writer(step: &SimulatedStep, settings: &FleetSettings) -> bool {
+    let leases_probed =
+        settings.clusters.values().all(|cluster| cluster.enabled_probes.contains(&ProbeKind::EtcdNodeLeases));
+    leases_probed && matches!(step.action, Action::RestartService { .. } | Action::RestartContainer { .. })
 }
 
-fn keeps_vip(deed: &SimulatedStep) -> bool {
-    matches!(deed.action, Action::RestartContainer { container: RestartableContainer::KubeVip, .. })
+fn restarts_kube_vip(step: &SimulatedStep) -> bool {
+    matches!(step.action, Action::RestartContainer { container: RestartableContainer::KubeVip, .. })
 }
 
 /// Cluster, run and index of a step's id.
-fn split(deed: &SimulatedStep) -> (String, String, String) {
-    let mut parts = deed.id.0.split('/').map(str::to_owned);
+fn split_step_id(step: &SimulatedStep) -> (String, String, String) {
+    let mut parts = step.id.0.split('/').map(str::to_owned);
     let mut next = || parts.next().unwrap_or_default();
     (next(), next(), next())
 }

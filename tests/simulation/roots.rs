@@ -1,7 +1,7 @@
-//! The simulation knows which fault it has planted. How often does the root say so?
+//! Measures how often the root cause names the injected fault.
 //!
-//! Each fault comes alone: on the node that leads etcd and holds the VIP, and on another, with both kinds of VIP. defib
-//! only observes. The root that stood longest while the fault lasted counts.
+//! Each fault is injected alone: on the node that leads etcd and holds the VIP, and on another, with both kinds of VIP.
+//! defib only observes. The root cause that was reported longest during the fault counts.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +15,15 @@ use defib_model::vip::VipMode;
 use defib_model::{ClusterModel, world};
 use libtest_mimic::Failed;
 
-use crate::play::Play;
+use crate::play::SimulatedDaemon;
 
-/// The fault comes then, when defib has its first rates.
-const FROM_S: u64 = 90;
-/// It is judged so long. The slowest finding needs three minutes, and then has to stand longer than its symptom did.
-const LASTS_S: u64 = 420;
+/// When the fault is injected. defib has its first rates by then.
+const INJECT_AT_SECS: u64 = 90;
+/// The slowest finding needs three minutes, and must then be reported for longer than its symptom was.
+const OBSERVE_SECS: u64 = 420;
 
-/// The findings that name this fault. None: nobody loses anything by it, and nothing outside shows it.
-fn named_by(kind: FaultKind) -> &'static [&'static str] {
+/// Returns the findings that name this fault. Empty if it has no impact and is invisible from outside.
+fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
     match kind {
         FaultKind::KillEtcd | FaultKind::EtcdCannotStart => &["etcd-member-down"],
         FaultKind::HangEtcd => &["etcd-member-hung"],
@@ -67,25 +67,26 @@ fn named_by(kind: FaultKind) -> &'static [&'static str] {
     }
 }
 
-/// `docs/diagnosis.md` shows how often the root names the planted fault. Whoever changes that figure does so by hand.
-pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
-    let places = [("cp1", VipMode::KubeVip), ("cp1", VipMode::Talos), ("cp2", VipMode::KubeVip)];
-    let kinds = FaultKind::all().map(|(kind, _)| kind).filter(|kind| !named_by(*kind).is_empty());
-    let faults: Vec<(Fault, VipMode)> =
-        kinds.flat_map(|kind| places.map(|(node, way)| (Fault { kind, node: node.to_owned() }, way))).collect();
-    let roots = defib_scenarios::play_all(&faults, |(fault, way)| longest_root(fault, *way))?;
-    let (plays, mut right) = (faults.len(), 0);
-    for ((fault, way), root) in faults.iter().zip(roots) {
-        let names = |(finding, node): &(&str, String)| {
-            named_by(fault.kind).contains(finding) && [fault.node.as_str(), "cluster"].contains(&node.as_str())
+/// Checks the accuracy stated in `docs/diagnosis.md`, which must be updated manually when it changes.
+pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
+    let placements = [("cp1", VipMode::KubeVip), ("cp1", VipMode::Talos), ("cp2", VipMode::KubeVip)];
+    let kinds = FaultKind::all().map(|(kind, _)| kind).filter(|kind| !expected_findings(*kind).is_empty());
+    let faults: Vec<(Fault, VipMode)> = kinds
+        .flat_map(|kind| placements.map(|(node, vip_provider)| (Fault { kind, node: node.to_owned() }, vip_provider)))
+        .collect();
+    let roots = defib_scenarios::play_all(&faults, |(fault, vip_provider)| longest_root(fault, *vip_provider))?;
+    let (runs, mut correct) = (faults.len(), 0);
+    for ((fault, vip_provider), root) in faults.iter().zip(roots) {
+        let is_correct = |(finding, node): &(&str, String)| {
+            expected_findings(fault.kind).contains(finding) && [fault.node.as_str(), "cluster"].contains(&node.as_str())
         };
-        if root.as_ref().is_some_and(names) {
-            right += 1;
+        if root.as_ref().is_some_and(is_correct) {
+            correct += 1;
         } else {
-            println!("open: {fault} with {way:?}: the root is {root:?}");
+            println!("open: {fault} with {vip_provider:?}: the root is {root:?}");
         }
     }
-    let row = format!("| simulation: one planted fault | {plays} | {right} |");
+    let row = format!("| simulation: one planted fault | {runs} | {correct} |");
     println!("{row}");
     match include_str!("../../docs/diagnosis.md").contains(&row) {
         true => Ok(()),
@@ -93,34 +94,35 @@ pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
     }
 }
 
-/// The finding and its node.
-fn longest_root(fault: &Fault, way: VipMode) -> Result<Option<(&'static str, String)>, String> {
+/// Returns the finding and node that were the root cause for longest.
+fn longest_root(fault: &Fault, vip_provider: VipMode) -> Result<Option<(&'static str, String)>, String> {
     let playbooks =
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())?;
     let (mut settings, mut model) =
-        (world::model_settings(3, OperatingMode::Observe, playbooks), ClusterModel::healthy(3, way, 1));
+        (world::model_settings(3, OperatingMode::Observe, playbooks), ClusterModel::healthy(3, vip_provider, 1));
     if fault.kind.is_hypervisor_fault() {
         world::enable_hypervisor_probes(&mut settings);
         model = model.on_hypervisor(1);
     }
-    let mut play = Play::new(settings, model, 1);
-    play.begin();
-    while play.turn(MonotonicTime(FROM_S * 1_000)) {}
+    let mut daemon = SimulatedDaemon::new(settings, model, 1);
+    daemon.start_process();
+    while daemon.run_next(MonotonicTime(INJECT_AT_SECS * 1_000)) {}
     let shown_by = fault.kind.revealing_fault().map(|kind| Fault { kind, ..fault.clone() });
-    std::iter::once(fault).chain(&shown_by).for_each(|fault| play.world.model.inject(fault));
-    let mut stood: BTreeMap<_, u64> = BTreeMap::new();
-    for second in FROM_S + 1..=FROM_S + LASTS_S {
-        while play.turn(MonotonicTime(second * 1_000)) {}
-        if let Some(root) = play.status().and_then(root) {
-            *stood.entry(root).or_default() += 1;
+    std::iter::once(fault).chain(&shown_by).for_each(|fault| daemon.world.model.inject(fault));
+    let mut seconds_as_root: BTreeMap<_, u64> = BTreeMap::new();
+    for second in INJECT_AT_SECS + 1..=INJECT_AT_SECS + OBSERVE_SECS {
+        while daemon.run_next(MonotonicTime(second * 1_000)) {}
+        if let Some(root) = daemon.status().and_then(current_root) {
+            *seconds_as_root.entry(root).or_default() += 1;
         }
     }
-    Ok(stood.into_iter().max_by_key(|(_, seconds)| *seconds).map(|(root, _)| root))
+    Ok(seconds_as_root.into_iter().max_by_key(|(_, seconds)| *seconds).map(|(root, _)| root))
 }
 
-/// Of the worst incident; without one, the last risk of the lowest layer that nothing explains.
-fn root(status: &ClusterStatus) -> Option<(&'static str, String)> {
-    let risks = status.findings.iter().filter(|one| one.class == Severity::Risk && one.explained_by.is_empty());
-    let key = status.root_cause().or_else(|| risks.min_by_key(|one| one.layer).map(|one| &one.key))?;
+/// Returns the worst incident's root cause or, without one, the last unexplained risk of the lowest layer.
+fn current_root(status: &ClusterStatus) -> Option<(&'static str, String)> {
+    let risks =
+        status.findings.iter().filter(|finding| finding.class == Severity::Risk && finding.explained_by.is_empty());
+    let key = status.root_cause().or_else(|| risks.min_by_key(|finding| finding.layer).map(|finding| &finding.key))?;
     Some((key.rule, key.subject.to_string()))
 }

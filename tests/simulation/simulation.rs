@@ -1,15 +1,14 @@
-//! The program's own driver, engine, playbooks and limits against the model, in virtual time, by seed.
+//! Runs defib's driver, engine, playbooks and limits against the model, in virtual time, by seed.
 //!
-//! A seed gives the cluster, its playbooks (the shipped ones, or some that wait for nothing and require nothing), the
-//! mode, the faults, what people do meanwhile, the kills, the jumps of the clock, the journal's moods and whether a
-//! second program watches the same cluster; or, one time in five, one trouble alone, which must be over within its
-//! bound. After every step the invariants are judged.
+//! A seed determines the cluster, its playbooks (the built-in ones, or ones without delays and preconditions), the
+//! mode, the faults, operator commands, kills, clock jumps, journal faults, and whether a second instance watches the
+//! same cluster. One seed in five injects a single fault instead, which must be repaired within its bound. The
+//! invariants are checked after every step.
 //!
-//! A test run plays named [`cases`]: every commit plays the same seeds. `cargo test -p defib-simulation --
-//! without::quorum` runs one case, `-- --list` shows them all. Three variables ask for something else, as `make
-//! simulate` does: `SEEDS=n` plays n seeds that the clock chooses, `SEED=n` plays one and prints its story,
-//! `WITHOUT=guard` leaves a guard out until some seed finds that it is missing. Whatever plays seeds ends with one JSON
-//! object on a line.
+//! A test run executes the named [`cases`], with the same seeds on every commit. `cargo test -p defib-simulation --
+//! without::quorum` runs one case, and `-- --list` lists them. Three variables change that, as `make simulate` does:
+//! `SEEDS=n` runs n clock-chosen seeds, `SEED=n` runs one and prints its trace, and `WITHOUT=guard` disables a guard
+//! until some seed finds a violation. Every run of seeds ends with one line of JSON.
 
 #![expect(clippy::print_stdout, reason = "the verdict of a test")]
 
@@ -32,39 +31,38 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use crate::play::{Crash, Entry, Play};
-use chance::Script;
-use company::Company;
+use crate::play::{CrashPoint, SimulatedDaemon, TraceEntry};
+use chance::SimulationScript;
+use company::InstanceGroup;
 use defib_engine::check::{GUARDS, GuardSet};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_model::ClusterModel;
-use invariants::{Violation, Watch};
+use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
 use serde_json::json;
-use tally::Tally;
+use tally::SimulationStats;
 
-/// A kubelet that a restart left stopped is a person's after so long.
-const LEFT_TO_PEOPLE_S: u64 = 600;
-/// The second program begins then.
-const SECOND_BEGINS_S: u64 = 11;
-/// A run of more seeds than these tells how far it is.
-const TOLD_EVERY: u64 = 250;
-/// A guard that is left out is found to be missing within so many seeds.
-const LEFT_OUT_WITHIN: u64 = 2_000;
+/// An operator restarts a kubelet that has been left stopped for this long.
+const OPERATOR_DELAY_SECS: u64 = 600;
+const SECOND_INSTANCE_START_SECS: u64 = 11;
+/// Progress is printed after this many seeds.
+const PROGRESS_INTERVAL: u64 = 250;
+/// A disabled guard must cause a violation within this many seeds.
+const MAX_GUARD_SEARCH_SEEDS: u64 = 2_000;
 
-/// How many plays go on at once.
-fn cores() -> usize {
+/// Returns how many simulations run concurrently.
+fn core_count() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 fn main() -> ExitCode {
-    let began = Instant::now();
+    let started = Instant::now();
     let without = std::env::var("WITHOUT").ok();
     let guards = match without.as_deref().map(|name| (name, GuardSet::all_but(name))) {
         None => GuardSet::default(),
@@ -75,87 +73,94 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let exit = |well| if well { ExitCode::SUCCESS } else { ExitCode::FAILURE };
-    if let Some(seed) = number("SEED") {
-        let mut tally = Tally::default();
-        play(seed, guards, &mut tally, true);
-        tally.report(began.elapsed(), &[]);
-        return exit(tally.is_well());
+    let exit = |passed| if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    if let Some(seed) = env_number("SEED") {
+        let mut tally = SimulationStats::default();
+        run_seed(seed, guards, &mut tally, true);
+        tally.print_report(started.elapsed(), &[]);
+        return exit(tally.has_passed());
     }
-    let count = number("SEEDS");
+    let count = env_number("SEEDS");
     if let Some(name) = &without {
-        let (first, tally) = first_violation(guards, 1, count.unwrap_or(LEFT_OUT_WITHIN));
-        let wall = began.elapsed();
-        let caught = told(name, first.as_ref());
-        // What is missing is meant to be found: it is no verdict on the plays.
-        tally.report(wall, &[("without", json!(name)), ("caught_by", json!(caught))]);
+        let (first, tally) = first_violation(guards, 1, count.unwrap_or(MAX_GUARD_SEARCH_SEEDS));
+        let wall = started.elapsed();
+        let caught = report_guard_result(name, first.as_ref());
+        // Violations are expected here, so the tally does not decide the result.
+        tally.print_report(wall, &[("without", json!(name)), ("caught_by", json!(caught))]);
         return exit(caught.is_some());
     }
     let mut arguments = Arguments::from_args();
-    // One case at a time: each plays on every core.
+    // One case at a time, because each uses every core.
     arguments.test_threads = Some(1);
-    libtest_mimic::run(&arguments, cases::all(count)).exit_code()
+    libtest_mimic::run(&arguments, cases::all_trials(count)).exit_code()
 }
 
-/// Plays the seeds on every core; what is found is told in the order of the seeds, and besides as soon as it is found
-/// where they are many.
-fn many(found: &[u64], fresh: Range<u64>, guards: GuardSet) -> Tally {
-    let (began, all) = (Instant::now(), found.len() as u64 + (fresh.end - fresh.start));
-    let (played, wrongs) = (AtomicU64::new(0), AtomicU64::new(0));
-    on_every_core(found.iter().copied().chain(fresh), |seed, tally| {
+/// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
+/// found.
+fn run_seeds(regressions: &[u64], fresh: Range<u64>, guards: GuardSet) -> SimulationStats {
+    let (started, total) = (Instant::now(), regressions.len() as u64 + (fresh.end - fresh.start));
+    let (completed, failures) = (AtomicU64::new(0), AtomicU64::new(0));
+    run_parallel(regressions.iter().copied().chain(fresh), |seed, tally| {
         let before = tally.violations.len() + tally.unrepaired.len();
-        play(seed, guards, tally, false);
-        let wrong = tally.violations.len() + tally.unrepaired.len() > before;
-        let wrongs = wrongs.fetch_add(u64::from(wrong), Ordering::Relaxed) + u64::from(wrong);
-        let played = played.fetch_add(1, Ordering::Relaxed) + 1;
-        if all > TOLD_EVERY && (wrong || played.is_multiple_of(TOLD_EVERY)) {
-            let what = if wrong { format!(", SEED={seed} now") } else { String::new() };
-            println!("  {played} of {all} seeds in {} s; wrong: {wrongs}{what}", began.elapsed().as_secs());
+        run_seed(seed, guards, tally, false);
+        let failed = tally.violations.len() + tally.unrepaired.len() > before;
+        let failures = failures.fetch_add(u64::from(failed), Ordering::Relaxed) + u64::from(failed);
+        let completed = completed.fetch_add(1, Ordering::Relaxed) + 1;
+        if total > PROGRESS_INTERVAL && (failed || completed.is_multiple_of(PROGRESS_INTERVAL)) {
+            let detail = if failed { format!(", SEED={seed} now") } else { String::new() };
+            println!("  {completed} of {total} seeds in {} s; wrong: {failures}{detail}", started.elapsed().as_secs());
         }
     })
 }
 
-/// Plays each of these on whichever core is free.
-fn on_every_core<T>(left: impl Iterator<Item = T> + Send, play: impl Fn(T, &mut Tally) + Sync) -> Tally {
-    let left = Mutex::new(left);
-    let whole = Mutex::new(Tally::default());
+/// Runs each job on whichever core is free, and merges the tallies.
+fn run_parallel<T>(
+    jobs: impl Iterator<Item = T> + Send,
+    run: impl Fn(T, &mut SimulationStats) + Sync,
+) -> SimulationStats {
+    let jobs = Mutex::new(jobs);
+    let total = Mutex::new(SimulationStats::default());
     std::thread::scope(|scope| {
-        for _ in 0..cores() {
+        for _ in 0..core_count() {
             scope.spawn(|| {
-                let next = || left.lock().ok().and_then(|mut left| left.next());
-                let mut tally = Tally::default();
-                while let Some(one) = next() {
-                    play(one, &mut tally);
+                let next = || jobs.lock().ok().and_then(|mut jobs| jobs.next());
+                let mut tally = SimulationStats::default();
+                while let Some(job) = next() {
+                    run(job, &mut tally);
                 }
-                if let Ok(mut whole) = whole.lock() {
-                    whole.add(tally);
+                if let Ok(mut total) = total.lock() {
+                    total.merge(tally);
                 }
             });
         }
     });
-    whole.into_inner().unwrap_or_default()
+    total.into_inner().unwrap_or_default()
 }
 
-/// Plays fixed seeds, one on each core, until the first violation. Returns it, and the tally of all seeds played.
-fn first_violation(guards: GuardSet, from: u64, within: u64) -> (Option<(u64, Violation)>, Tally) {
-    let mut whole = Tally::default();
-    for first in (from..=within).step_by(cores()) {
-        whole.add(many(&[], first..(first + cores() as u64).min(within + 1), guards));
-        if let Some((seed, _, violation)) = whole.violations.first() {
-            return (Some((*seed, violation.clone())), whole);
+/// Runs fixed seeds, one per core, until the first violation. Returns it and the tally of all seeds that ran.
+fn first_violation(
+    guards: GuardSet,
+    from: u64,
+    last_seed: u64,
+) -> (Option<(u64, InvariantViolation)>, SimulationStats) {
+    let mut total = SimulationStats::default();
+    for first in (from..=last_seed).step_by(core_count()) {
+        total.merge(run_seeds(&[], first..(first + core_count() as u64).min(last_seed + 1), guards));
+        if let Some((seed, _, violation)) = total.violations.first() {
+            return (Some((*seed, violation.clone())), total);
         }
     }
-    (None, whole)
+    (None, total)
 }
 
-/// Says what was found without this guard; the seed, where it is found without it alone.
-fn told(name: &str, first: Option<&(u64, Violation)>) -> Option<u64> {
+/// Prints the result of disabling a guard. Returns the seed if it fails only without that guard.
+fn report_guard_result(name: &str, first: Option<&(u64, InvariantViolation)>) -> Option<u64> {
     let Some((seed, (invariant, text))) = first else {
         println!("NOT CAUGHT: without {name} no seed violates anything");
         return None;
     };
-    let whole = many(&[*seed], 0..0, GuardSet::default());
-    if !whole.violations.is_empty() {
+    let total = run_seeds(&[*seed], 0..0, GuardSet::default());
+    if !total.violations.is_empty() {
         println!("NOT CAUGHT: SEED={seed} violates {invariant} with every guard, too: {text}");
         return None;
     }
@@ -163,124 +168,137 @@ fn told(name: &str, first: Option<&(u64, Violation)>) -> Option<u64> {
     Some(*seed)
 }
 
-/// Plays one seed to its end.
-fn play(seed: u64, guards: GuardSet, tally: &mut Tally, aloud: bool) {
-    play_recorded(seed, guards, tally, aloud, None);
+/// Runs one seed to its end.
+fn run_seed(seed: u64, guards: GuardSet, tally: &mut SimulationStats, verbose: bool) {
+    run_seed_recorded(seed, guards, tally, verbose, None);
 }
 
-fn play_recorded(seed: u64, guards: GuardSet, tally: &mut Tally, aloud: bool, recordings: Option<&Path>) {
-    play_crashing(seed, guards, tally, aloud, recordings, None);
-}
-
-/// Plays one seed to its end, with a crash beside its own; how often the program wrote.
-fn play_crashing(
+fn run_seed_recorded(
     seed: u64,
     guards: GuardSet,
-    tally: &mut Tally,
-    aloud: bool,
+    tally: &mut SimulationStats,
+    verbose: bool,
     recordings: Option<&Path>,
-    crash: Option<Crash>,
+) {
+    run_seed_with_crash(seed, guards, tally, verbose, recordings, None);
+}
+
+/// Runs one seed to its end, with an additional crash. Returns the number of journal writes.
+fn run_seed_with_crash(
+    seed: u64,
+    guards: GuardSet,
+    tally: &mut SimulationStats,
+    verbose: bool,
+    recordings: Option<&Path>,
+    crash: Option<CrashPoint>,
 ) -> u64 {
-    let script = Script::of(seed);
-    if aloud {
+    let script = SimulationScript::from_seed(seed);
+    if verbose {
         println!("{script}");
     }
     let settings = FleetSettings { guards, ..script.settings() };
-    let mut play = Play::new(settings.clone(), script.model(), seed);
-    play.recordings = recordings.map(Path::to_owned);
-    play.crash = crash;
-    let second = script.second.map(|mode| FleetSettings { mode, ..settings.clone() });
+    let mut daemon = SimulatedDaemon::new(settings.clone(), script.build_model(), seed);
+    daemon.recordings = recordings.map(Path::to_owned);
+    daemon.crash = crash;
+    let second = script.second_instance.map(|mode| FleetSettings { mode, ..settings.clone() });
     let settings: Vec<_> = std::iter::once(settings).chain(second).collect();
-    let second = settings.get(1).map(|settings| Play::new(settings.clone(), script.model(), !seed));
-    let mut company = Company::new(play, second);
-    let mut watches: Vec<_> = settings.iter().map(|_| Watch::default()).collect();
+    let second = settings.get(1).map(|settings| SimulatedDaemon::new(settings.clone(), script.build_model(), !seed));
+    let mut group = InstanceGroup::new(daemon, second);
+    let mut checkers: Vec<_> = settings.iter().map(|_| InvariantChecker::default()).collect();
     let mut next = 0;
-    let (mut over_since_s, mut left) = (None, BTreeMap::new());
-    for second in 0..=script.lasts_s {
-        let model = company.model();
-        let over = script.single.as_ref().map_or_else(|| model.is_healthy(), |single| single.is_over(model));
-        over_since_s = over.then(|| over_since_s.unwrap_or(second));
+    let (mut resolved_since_s, mut stopped_kubelets) = (None, BTreeMap::new());
+    for second in 0..=script.duration_secs {
+        let model = group.model();
+        let resolved =
+            script.single_fault.as_ref().map_or_else(|| model.is_healthy(), |single| single.is_resolved(model));
+        resolved_since_s = resolved.then(|| resolved_since_s.unwrap_or(second));
         let end = MonotonicTime(second * 1_000);
-        while let Some((_, cue)) = script.cues.get(next).filter(|(at, _)| *at <= end) {
-            if aloud {
-                println!("{:>7.1}s * {cue}", company.now().0 as f64 / 1_000.0);
+        while let Some((_, event)) = script.events.get(next).filter(|(at, _)| *at <= end) {
+            if verbose {
+                println!("{:>7.1}s * {event}", group.now().0 as f64 / 1_000.0);
             }
-            cue.give(company.of(0), &mut tally.faults);
+            event.apply(group.instance_mut(0), &mut tally.faults);
             next += 1;
         }
-        people_help(&mut company.of(0).world.model, &mut left, second);
-        if settings.len() > 1 && second == SECOND_BEGINS_S {
-            company.of(1).begin();
+        simulate_operator(&mut group.instance_mut(0).world.model, &mut stopped_kubelets, second);
+        if settings.len() > 1 && second == SECOND_INSTANCE_START_SECS {
+            group.instance_mut(1).start_process();
         }
         loop {
-            let more = company.turn(end);
-            for (number, watch) in watches.iter_mut().enumerate() {
-                for (at, entry) in company.take_story(number) {
-                    if aloud {
-                        tell(number, at, &entry);
+            let more = group.run_next(end);
+            for (index, checker) in checkers.iter_mut().enumerate() {
+                for (at, entry) in group.take_trace(index) {
+                    if verbose {
+                        print_entry(index, at, &entry);
                     }
-                    tally.count(number, at, &entry);
-                    let found = watch.judge(&entry, &settings[number], at);
-                    let together = company.judge(number, &entry, at, &settings[number]);
-                    tally.violations.extend(found.into_iter().chain(together).map(|violation| (seed, at, violation)));
+                    tally.count_entry(index, at, &entry);
+                    let violations = checker.check_entry(&entry, &settings[index], at);
+                    let joint = group.check_joint_invariant(index, &entry, at, &settings[index]);
+                    tally.violations.extend(violations.into_iter().chain(joint).map(|violation| (seed, at, violation)));
                 }
             }
-            let now = company.now();
-            watches.iter_mut().for_each(|watch| watch.look(company.model(), now));
+            let now = group.now();
+            checkers.iter_mut().for_each(|checker| checker.observe(group.model(), now));
             if !more {
                 break;
             }
         }
     }
-    at_the_end(seed, &script, &mut company, over_since_s, tally);
+    check_final_state(seed, &script, &mut group, resolved_since_s, tally);
     tally.seeds += 1;
-    tally.virtual_s += script.lasts_s;
-    company.of(0).writes
+    tally.virtual_s += script.duration_secs;
+    group.instance_mut(0).writes
 }
 
-/// Everything is repaired and closed, and a trouble that came alone was over in time.
-fn at_the_end(seed: u64, script: &Script, company: &mut Company, over_since_s: Option<u64>, tally: &mut Tally) {
-    // What came and went is shown for ten minutes more.
-    let stands = |status: &&ClusterStatus| {
+/// Checks that everything is repaired and closed, and that a single fault was resolved in time.
+fn check_final_state(
+    seed: u64,
+    script: &SimulationScript,
+    group: &mut InstanceGroup,
+    resolved_since_s: Option<u64>,
+    tally: &mut SimulationStats,
+) {
+    // A resolved finding is still shown for ten minutes.
+    let has_open_finding = |status: &&ClusterStatus| {
         let mut findings = status.incidents.iter().flat_map(|incident| &incident.findings);
         findings.any(|key| !status.flapping_absent.contains(key))
     };
-    if !company.model().is_healthy() {
-        tally.unrepaired.push((seed, format!("not well {} s after the last fault was mended", script.calm_s)));
-    } else if let Some(status) = company.of(0).status().filter(stands) {
-        let left: Vec<_> = status.findings.iter().map(|finding| finding.key.to_string()).collect();
-        tally.unrepaired.push((seed, format!("all is well, and still open: {}", left.join(", "))));
+    if !group.model().is_healthy() {
+        tally.unrepaired.push((seed, format!("not well {} s after the last fault was mended", script.settle_secs)));
+    } else if let Some(status) = group.instance_mut(0).status().filter(has_open_finding) {
+        let still_open: Vec<_> = status.findings.iter().map(|finding| finding.key.to_string()).collect();
+        tally.unrepaired.push((seed, format!("all is well, and still open: {}", still_open.join(", "))));
     }
-    if let Some(single) = &script.single {
-        let from_s = single.counts_from_s();
-        let over_s = over_since_s.map(|over_s| over_s.saturating_sub(from_s));
-        if !tally.repaired(single, over_s) {
-            let took = over_s.map_or_else(|| "never".to_owned(), |over_s| format!("after {over_s} s"));
+    if let Some(single) = &script.single_fault {
+        let from_s = single.bound_start_secs();
+        let resolved_s = resolved_since_s.map(|resolved_s| resolved_s.saturating_sub(from_s));
+        if !tally.record_recovery(single, resolved_s) {
+            let took = resolved_s.map_or_else(|| "never".to_owned(), |resolved_s| format!("after {resolved_s} s"));
             let text = format!("{}: over {took}, and {} s are allowed", single.name, single.bound_s);
-            tally.violations.push((seed, MonotonicTime(script.lasts_s * 1_000), ("repaired", text)));
+            tally.violations.push((seed, MonotonicTime(script.duration_secs * 1_000), ("repaired", text)));
         }
     }
 }
 
-/// A person reads what was left stopped, and does what the finding says: after so long defib leaves it to people.
-fn people_help(model: &mut ClusterModel, since: &mut BTreeMap<String, u64>, second: u64) {
+/// Simulates an operator who restarts a kubelet that was left stopped, once defib has stopped trying.
+fn simulate_operator(model: &mut ClusterModel, since: &mut BTreeMap<String, u64>, second: u64) {
     since.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.faults.kubelet_left_stopped));
     let now = model.now();
     for (name, node) in model.nodes.iter_mut().filter(|(_, node)| node.faults.kubelet_left_stopped) {
-        if second - *since.entry(name.clone()).or_insert(second) > LEFT_TO_PEOPLE_S {
+        if second - *since.entry(name.clone()).or_insert(second) > OPERATOR_DELAY_SECS {
             node.restart_kubelet(now);
         }
     }
 }
 
-/// What one of the programs did.
-fn tell(number: usize, at: MonotonicTime, entry: &Entry) {
-    if number > 0 {
-        print!("[{number}]");
+/// Prints one trace entry of an instance.
+fn print_entry(instance: usize, at: MonotonicTime, entry: &TraceEntry) {
+    if instance > 0 {
+        print!("[{instance}]");
     }
     let at = at.0 as f64 / 1_000.0;
     match entry {
-        Entry::Wrote(batch) => {
+        TraceEntry::BatchSubmitted(batch) => {
             for record in &batch.records {
                 println!("{at:>7.1}s   {record:?}");
             }
@@ -288,10 +306,10 @@ fn tell(number: usize, at: MonotonicTime, entry: &Entry) {
                 println!("{at:>7.1}s   intent {} on {}", intent.step, intent.node);
             }
         }
-        Entry::Started(deed) => println!("{at:>7.1}s > {} on {}", deed.action, deed.node),
-        Entry::Routed(route) => println!("{at:>7.1}s   {route:?}"),
-        Entry::Paused(until) => println!("{at:>7.1}s   a person's pause: {until:?}"),
-        Entry::Killed => println!("{at:>7.1}s ! killed"),
-        Entry::Began => println!("{at:>7.1}s ! began"),
+        TraceEntry::StepStarted(step) => println!("{at:>7.1}s > {} on {}", step.action, step.node),
+        TraceEntry::RouteChanged(route) => println!("{at:>7.1}s   {route:?}"),
+        TraceEntry::Paused(until) => println!("{at:>7.1}s   a person's pause: {until:?}"),
+        TraceEntry::Killed => println!("{at:>7.1}s ! killed"),
+        TraceEntry::ProcessStarted => println!("{at:>7.1}s ! began"),
     }
 }

@@ -1,119 +1,117 @@
-//! One trouble alone, on a cluster that defib may recover: within how long it is over.
+//! Single faults on a cluster that defib may repair, each with a bound on its recovery time.
 //!
-//! A bound counts from the fault where the cluster, or defib, can undo it; from the end of the fault where only
-//! somebody else can (a disk, a network, a person who meant it), and each of those says why. It is the sum of what has
-//! to happen, each at its longest: no measurement. Every shipped playbook that cures has a trouble here that nothing
-//! else ends, but four kinds: what only a person begins; `move-leader`, for the members elect another by themselves;
-//! `release-vip`, whose holder another playbook cures as soon; and `reboot-unrevived`, for in the model a new kubelet
-//! always helps where there was a wait.
+//! The bound counts from the start of the fault if the cluster or defib can undo it. It counts from the end of the
+//! fault if only somebody else can (a disk, a network, a deliberate operator action); each such case states why. A
+//! bound is the sum of the worst-case durations, not a measurement.
+//!
+//! Every built-in repair playbook has a fault here that nothing else resolves, with four exceptions: manual-only
+//! playbooks; `move-leader`, because the members elect another leader themselves; `release-vip`, because another
+//! playbook repairs the holder as quickly; and `reboot-unrevived`, because in the model a kubelet restart always ends a
+//! back-off.
 
 use defib_model::ClusterModel;
 use defib_model::fault::{BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS};
 use defib_model::rng::SplitMix64;
 use defib_model::vip::VipMode;
 
-/// A trouble alone: when it comes, when it ends, and until when it must be over.
+/// A single fault with its start, its end and its recovery bound.
 #[derive(Clone, Debug)]
-pub(crate) struct Single {
+pub(crate) struct SingleFault {
     pub(crate) name: &'static str,
     pub(crate) faults: Vec<Fault>,
     pub(crate) from_s: u64,
-    /// When somebody else ends it; none: nobody does.
+    /// When somebody else ends the fault. `None` if nobody does.
     pub(crate) to_s: Option<u64>,
     pub(crate) bound_s: u64,
-    over: Over,
+    recovery_condition: RecoveryCondition,
 }
 
-/// When it is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Over {
-    /// All is well.
-    Well,
-    /// Users reach the cluster at its usual address, whatever else is still starting.
-    Served,
-    /// All is well, and no machine waits for its host.
-    Unhindered,
+enum RecoveryCondition {
+    Healthy,
+    /// Users reach the cluster at the VIP, whatever else is still starting.
+    ApiAvailable,
+    /// Everything is healthy, and no machine is starved of CPU.
+    NotStarved,
 }
 
-/// Who can undo a fault.
 #[derive(Clone, Copy)]
-enum Undone {
-    /// The cluster by itself, or defib.
-    Inside,
-    /// Nobody here: it ends.
-    Outside,
+enum RepairedBy {
+    ClusterOrDefib,
+    /// Nothing here can repair it; the script ends it.
+    External,
 }
 
-/// The kubelet's longest wait, and an API server's start.
+/// The kubelet's longest back-off plus an API server's start.
 const BACK_OFF_S: u64 = 310;
-/// A machine's boot, and what starts on it.
+/// A machine's boot, including its services.
 const BOOT_S: u64 = 60;
-/// Until a kubelet is believed to be wedged, and `unwedge-kubelet` begins.
+/// Until a kubelet is diagnosed as wedged and `unwedge-kubelet` starts.
 const WEDGED_S: u64 = 210;
-/// A boot comes so long after any run on that machine, and is announced a minute before.
+/// A reboot waits this long after any run on the machine, including its one-minute announcement.
 const COOLDOWN_S: u64 = 660 + 60;
-/// Troubles of several nodes at once.
+/// Names of the faults that affect several nodes at once.
 const VIP_AGENTS: &str = "every kill-vip-agent";
 const BACK_OFF: &str = "back-off";
 
-/// Whoever can undo it, and the bound in seconds.
-fn bound(kind: FaultKind) -> (Undone, u64) {
+/// Returns who can repair the fault, and the recovery bound in seconds.
+fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
     match kind {
-        // Whoever runs it starts it again.
-        FaultKind::KillApiserver | FaultKind::KillEtcd | FaultKind::KillKubelet => (Undone::Inside, 15),
-        FaultKind::Reboot => (Undone::Inside, BOOT_S),
+        // The supervisor restarts the process.
+        FaultKind::KillApiserver | FaultKind::KillEtcd | FaultKind::KillKubelet => (RepairedBy::ClusterOrDefib, 15),
+        FaultKind::Reboot => (RepairedBy::ClusterOrDefib, BOOT_S),
         // Another holder is elected: kube-vip's after 15 s, Talos's after a minute.
-        FaultKind::KillVipAgent => (Undone::Inside, 120),
+        FaultKind::KillVipAgent => (RepairedBy::ClusterOrDefib, 120),
         // restart-apiserver after 30 s, or the kubelet's liveness probe after 80 s.
-        FaultKind::HangApiserver => (Undone::Inside, 90),
+        FaultKind::HangApiserver => (RepairedBy::ClusterOrDefib, 90),
         // unwedge-kubelet.
-        FaultKind::WedgeKubelet => (Undone::Inside, WEDGED_S + 30),
+        FaultKind::WedgeKubelet => (RepairedBy::ClusterOrDefib, WEDGED_S + 30),
         // unwedge-kubelet does not help, and reboot-wedged follows.
-        FaultKind::LosePods => (Undone::Inside, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
+        FaultKind::LosePods => (RepairedBy::ClusterOrDefib, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
         // reboot-runtime after 5 minutes, announced a minute before.
-        FaultKind::HangRuntime => (Undone::Inside, 310 + 60 + BOOT_S + 30),
+        FaultKind::HangRuntime => (RepairedBy::ClusterOrDefib, 310 + 60 + BOOT_S + 30),
         // reboot-hung-etcd after 2 minutes, announced a minute before.
-        FaultKind::HangEtcd => (Undone::Inside, 180 + BOOT_S + 60),
+        FaultKind::HangEtcd => (RepairedBy::ClusterOrDefib, 180 + BOOT_S + 60),
         // reclaim-space after half a minute.
-        FaultKind::NoSpace => (Undone::Inside, 90),
+        FaultKind::NoSpace => (RepairedBy::ClusterOrDefib, 90),
         // start-kubelet after 5 minutes.
-        FaultKind::StopKubelet => (Undone::Inside, 330),
+        FaultKind::StopKubelet => (RepairedBy::ClusterOrDefib, 330),
         // revive-vm after 2 minutes, announced a minute before.
-        FaultKind::VmStopped => (Undone::Inside, 180 + BOOT_S + 40),
+        FaultKind::VmStopped => (RepairedBy::ClusterOrDefib, 180 + BOOT_S + 40),
         // resume-vm after 5 minutes, announced two before; what was reset boots then.
-        FaultKind::VmPaused | FaultKind::VmPrelaunch => (Undone::Inside, 420 + BOOT_S + 60),
+        FaultKind::VmPaused | FaultKind::VmPrelaunch => (RepairedBy::ClusterOrDefib, 420 + BOOT_S + 60),
         // reset-frozen-vm after 3 minutes, announced a minute before.
-        FaultKind::VmFrozen => (Undone::Inside, 240 + BOOT_S + 70),
+        FaultKind::VmFrozen => (RepairedBy::ClusterOrDefib, 240 + BOOT_S + 70),
         // prioritise-control-plane after half a minute: the host stays busy, and the machine no longer waits.
-        FaultKind::HostBusy | FaultKind::HostStarves => (Undone::Inside, 45),
-        // Nobody but its operators switches a host on. With two of three machines on it the quorum is gone until then.
-        FaultKind::HostDown => (Undone::Outside, BOOT_S + BACK_OFF_S + 10),
-        // What is broken there a restart does not mend, and others serve: nobody cuts the back-off of one API server
-        // short. A network, a registry, an overcommitted host without a hypervisor that is asked, and a machine too
-        // small are a person's.
+        FaultKind::HostBusy | FaultKind::HostStarves => (RepairedBy::ClusterOrDefib, 45),
+        // Only operators can power on a host. With two of three machines on it, quorum is lost until then.
+        FaultKind::HostDown => (RepairedBy::External, BOOT_S + BACK_OFF_S + 10),
+        // A restart does not repair these, and other nodes serve, so nothing shortens one API server's back-off.
+        // Networks, registries, an overcommitted host without hypervisor access, and an undersized machine need an
+        // operator.
         FaultKind::ApiserverCannotStart
         | FaultKind::ImageUnavailable
         | FaultKind::EtcdCannotStart
         | FaultKind::PartitionPeers
         | FaultKind::ClosePeerPort
         | FaultKind::Overcommit
-        | FaultKind::SmallMachine => (Undone::Outside, BACK_OFF_S + 10),
-        // A person meant it; and a disk that failed, or a QEMU that hangs at its storage, takes a person.
+        | FaultKind::SmallMachine => (RepairedBy::External, BACK_OFF_S + 10),
+        // Deliberate operator actions; a failed disk or a QEMU that hangs on storage also needs an operator.
         FaultKind::PowerOff
         | FaultKind::Upgrade
         | FaultKind::VmStoppedByOperator
         | FaultKind::VmShutDown
         | FaultKind::VmDiskFailed
-        | FaultKind::QemuHung => (Undone::Outside, BOOT_S),
-        // What is on the way cannot be mended from here, nor a machine without a hypervisor that is asked; a step that
-        // was begun for what it looked like takes its time.
-        FaultKind::BlackholeApiserver | FaultKind::FreezeMachine | FaultKind::HangMachine => (Undone::Outside, 60),
-        // It takes nothing down. Where the leader is late move-leader is there, but the members elect another
-        // themselves; disks, hosts and machines are a person's.
+        | FaultKind::QemuHung => (RepairedBy::External, BOOT_S),
+        // defib cannot repair the network path, nor a machine without hypervisor access. A step that was started for
+        // the apparent fault takes its time.
+        FaultKind::BlackholeApiserver | FaultKind::FreezeMachine | FaultKind::HangMachine => (RepairedBy::External, 60),
+        // These take nothing down. move-leader exists for a slow leader, but the members elect another themselves.
+        // Disks, hosts and machines need an operator.
         FaultKind::SlowDisk | FaultKind::StarveCpu | FaultKind::LowMemory | FaultKind::ClockSkew => {
-            (Undone::Outside, 15)
+            (RepairedBy::External, 15)
         }
-        // Only our own sight is gone, or our hands.
+        // These only impair defib's ability to observe or act.
         FaultKind::HideNode
         | FaultKind::Isolate
         | FaultKind::RejectCredentials
@@ -126,83 +124,96 @@ fn bound(kind: FaultKind) -> (Undone, u64) {
         | FaultKind::EtcdExpired
         | FaultKind::ApiserverOverloaded
         | FaultKind::HostWithoutMetrics
-        | FaultKind::HypervisorHung => (Undone::Outside, 15),
+        | FaultKind::HypervisorHung => (RepairedBy::External, 15),
     }
 }
 
-impl Single {
-    pub(crate) fn of(lottery: &mut SplitMix64, nodes: u64, way: VipMode, from_s: u64) -> Single {
-        let all = u64::try_from(BASIC_FAULTS.len()).unwrap_or(u64::MAX);
-        match lottery.between(0, all + 1) {
-            0 => Single::vip_agents(lottery, nodes, way, from_s),
-            1 => Single::back_off(lottery, nodes, from_s),
-            _ => Single::one_of(&BASIC_FAULTS, lottery, nodes, from_s),
+impl SingleFault {
+    pub(crate) fn random(rng: &mut SplitMix64, nodes: u64, vip_provider: VipMode, from_s: u64) -> SingleFault {
+        let kind_count = u64::try_from(BASIC_FAULTS.len()).unwrap_or(u64::MAX);
+        match rng.between(0, kind_count + 1) {
+            0 => SingleFault::all_vip_agents_killed(rng, nodes, vip_provider, from_s),
+            1 => SingleFault::apiserver_back_off(rng, nodes, from_s),
+            _ => SingleFault::random_from(&BASIC_FAULTS, rng, nodes, from_s),
         }
     }
 
-    /// The same for what happens beneath a machine.
-    pub(crate) fn beneath(lottery: &mut SplitMix64, nodes: u64, from_s: u64) -> Single {
-        Single::one_of(&HYPERVISOR_FAULTS, lottery, nodes, from_s)
+    /// Draws a hypervisor fault.
+    pub(crate) fn random_on_hypervisor(rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
+        SingleFault::random_from(&HYPERVISOR_FAULTS, rng, nodes, from_s)
     }
 
-    fn one_of(kinds: &[(FaultKind, &'static str)], lottery: &mut SplitMix64, nodes: u64, from_s: u64) -> Single {
-        let (kind, name) = lottery.choose(kinds).copied().unwrap_or((FaultKind::KillEtcd, FaultKind::KillEtcd.name()));
-        // The machine of the member that leads, cp1's, is taken down by nothing that leaves it the lead: that is a
-        // person's.
+    fn random_from(kinds: &[(FaultKind, &'static str)], rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
+        let (kind, name) = rng.choose(kinds).copied().unwrap_or((FaultKind::KillEtcd, FaultKind::KillEtcd.name()));
+        // No playbook takes down the etcd leader's machine (cp1) while it leads; that needs an operator.
         let first = if matches!(kind, FaultKind::LosePods | FaultKind::HangRuntime) { 2 } else { 1 };
-        let node = format!("cp{}", lottery.between(first, nodes));
-        let lasts_s = lottery.between(1, 400);
-        let (undone, bound_s) = bound(kind);
-        let to_s = match undone {
-            Undone::Inside => None,
-            Undone::Outside => Some(from_s + lasts_s),
+        let node = format!("cp{}", rng.between(first, nodes));
+        let lasts_s = rng.between(1, 400);
+        let (repaired_by, bound_s) = recovery_bound(kind);
+        let to_s = match repaired_by {
+            RepairedBy::ClusterOrDefib => None,
+            RepairedBy::External => Some(from_s + lasts_s),
         };
-        let hinders = matches!(kind, FaultKind::HostBusy | FaultKind::HostStarves);
-        let over = if hinders { Over::Unhindered } else { Over::Well };
-        let besides = kind.revealing_fault().map(|kind| Fault { kind, node: node.clone() });
-        let faults = std::iter::once(Fault { kind, node }).chain(besides).collect();
-        Single { name, faults, from_s, to_s, bound_s, over }
+        let starves = matches!(kind, FaultKind::HostBusy | FaultKind::HostStarves);
+        let recovery_condition = if starves { RecoveryCondition::NotStarved } else { RecoveryCondition::Healthy };
+        let trigger = kind.revealing_fault().map(|kind| Fault { kind, node: node.clone() });
+        let faults = std::iter::once(Fault { kind, node }).chain(trigger).collect();
+        SingleFault { name, faults, from_s, to_s, bound_s, recovery_condition }
     }
 
-    /// Nobody keeps the virtual address. Of kube-vip's one is restarted by revive-vip after 75 s; Talos's own agent is
-    /// a part of Talos, and no playbook restarts that.
-    fn vip_agents(lottery: &mut SplitMix64, nodes: u64, way: VipMode, from_s: u64) -> Single {
-        let lasts_s = lottery.between(1, 400);
-        let (to_s, bound_s) = match way {
+    /// No agent maintains the VIP. revive-vip restarts one kube-vip after 75 s. Talos's agent is part of Talos, and no
+    /// playbook restarts it.
+    fn all_vip_agents_killed(rng: &mut SplitMix64, nodes: u64, vip_provider: VipMode, from_s: u64) -> SingleFault {
+        let lasts_s = rng.between(1, 400);
+        let (to_s, bound_s) = match vip_provider {
             VipMode::KubeVip => (None, 120),
             VipMode::Talos => (Some(from_s + lasts_s), 15),
         };
         let faults =
             (1..=nodes).map(|number| Fault { kind: FaultKind::KillVipAgent, node: format!("cp{number}") }).collect();
-        Single { name: VIP_AGENTS, faults, from_s, to_s, bound_s, over: Over::Well }
+        SingleFault { name: VIP_AGENTS, faults, from_s, to_s, bound_s, recovery_condition: RecoveryCondition::Healthy }
     }
 
-    /// A quorum that is back while every API server waits: restart-kubelet has one of them start at once. It is not
-    /// worth it for less than 45 s of waiting.
-    fn back_off(lottery: &mut SplitMix64, nodes: u64, from_s: u64) -> Single {
-        let of = |kind: FaultKind, last: u64| (1..=last).map(move |number| Fault { kind, node: format!("cp{number}") });
-        // Each of them starts without its store, gives up, and waits for longer than before.
-        let faults = of(FaultKind::HangEtcd, nodes / 2 + 1).chain(of(FaultKind::KillApiserver, nodes)).collect();
-        let to_s = Some(from_s + lottery.between(120, 500));
-        Single { name: BACK_OFF, faults, from_s, to_s, bound_s: 75, over: Over::Served }
+    /// Quorum returns while every API server is in back-off: restart-kubelet makes one start immediately. It does not
+    /// run for less than 45 s of remaining back-off.
+    fn apiserver_back_off(rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
+        let on_nodes =
+            |kind: FaultKind, last: u64| (1..=last).map(move |number| Fault { kind, node: format!("cp{number}") });
+        // Each API server starts without etcd, gives up, and backs off for longer than before.
+        let faults =
+            on_nodes(FaultKind::HangEtcd, nodes / 2 + 1).chain(on_nodes(FaultKind::KillApiserver, nodes)).collect();
+        let to_s = Some(from_s + rng.between(120, 500));
+        SingleFault {
+            name: BACK_OFF,
+            faults,
+            from_s,
+            to_s,
+            bound_s: 75,
+            recovery_condition: RecoveryCondition::ApiAvailable,
+        }
     }
 
-    /// From when the bound counts.
-    pub(crate) fn counts_from_s(&self) -> u64 {
+    /// Returns the time from which the bound counts.
+    pub(crate) fn bound_start_secs(&self) -> u64 {
         self.to_s.unwrap_or(self.from_s)
     }
 
-    /// After that all must be well, whatever the bound is about.
-    pub(crate) fn calm_s(&self) -> u64 {
-        if self.over == Over::Served { self.bound_s + BACK_OFF_S } else { self.bound_s }
+    /// Returns the time after which everything must be healthy, whatever the recovery condition.
+    pub(crate) fn settle_secs(&self) -> u64 {
+        if self.recovery_condition == RecoveryCondition::ApiAvailable {
+            self.bound_s + BACK_OFF_S
+        } else {
+            self.bound_s
+        }
     }
 
-    /// It is over, as far as this moment tells.
-    pub(crate) fn is_over(&self, model: &ClusterModel) -> bool {
-        match self.over {
-            Over::Well => model.is_healthy(),
-            Over::Served => model.is_serving(),
-            Over::Unhindered => model.is_healthy() && model.nodes.values().all(|node| !node.faults.lacks_cpu()),
+    pub(crate) fn is_resolved(&self, model: &ClusterModel) -> bool {
+        match self.recovery_condition {
+            RecoveryCondition::Healthy => model.is_healthy(),
+            RecoveryCondition::ApiAvailable => model.is_serving(),
+            RecoveryCondition::NotStarved => {
+                model.is_healthy() && model.nodes.values().all(|node| !node.faults.lacks_cpu())
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! For the invariant *no-harm*: what there was to lose when a step was started, and whether it is lost.
+//! For the *no-harm* invariant: what was working when a step started, and whether it has been lost since.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,15 +6,14 @@ use std::time::Duration;
 use defib_engine::time::MonotonicTime;
 use defib_model::ClusterModel;
 
-/// What is lost so soon after a step was lost with or without it.
-const NO_STEP_ACTS_WITHIN: Duration = Duration::from_millis(200);
-/// What got worse after a step counts once the program must have seen it: it waits 10 s for a loss to last, and knows
-/// each answer late.
-const HARM_KNOWN_WITHIN: Duration = Duration::from_secs(45);
-/// So long after a step a loss is held against it here: a run may take longer, and then it counts for longer there.
-const HARM_WITHIN: Duration = Duration::from_secs(5 * 60);
+/// A loss this soon after a step is not caused by it.
+const MIN_STEP_EFFECT_DELAY: Duration = Duration::from_millis(200);
+/// A loss counts once defib must have seen it: defib waits 10 s for a loss to persist, and its observations lag.
+const HARM_DETECTION_LAG: Duration = Duration::from_secs(45);
+/// How long after a step this test attributes a loss to it. The engine's window is longer if the run takes longer.
+const HARM_WINDOW: Duration = Duration::from_secs(5 * 60);
 
-pub(crate) struct Stake {
+pub(crate) struct HarmBaseline {
     at: MonotonicTime,
     voters: usize,
     served: bool,
@@ -22,19 +21,28 @@ pub(crate) struct Stake {
     ready: BTreeSet<String>,
     /// The nodes whose member has served since the step.
     members: BTreeSet<String>,
-    /// Those of them that a person has stopped or upgraded since. What goes with them is not the step's doing.
-    taken: BTreeSet<String>,
+    /// Those members that an operator has stopped or upgraded since. The step is not responsible for their loss.
+    stopped_by_operator: BTreeSet<String>,
     lost_since: Option<MonotonicTime>,
 }
 
-impl Stake {
-    pub(crate) fn new(at: MonotonicTime, voters: usize, served: bool, ready: BTreeSet<String>) -> Stake {
-        Stake { at, voters, served, ready, members: BTreeSet::new(), taken: BTreeSet::new(), lost_since: None }
+impl HarmBaseline {
+    pub(crate) fn new(at: MonotonicTime, voters: usize, served: bool, ready: BTreeSet<String>) -> HarmBaseline {
+        HarmBaseline {
+            at,
+            voters,
+            served,
+            ready,
+            members: BTreeSet::new(),
+            stopped_by_operator: BTreeSet::new(),
+            lost_since: None,
+        }
     }
 
-    /// Whether some of it has been gone for so long that the program must know. `seen`: every answer reaches it.
-    pub(crate) fn is_lost(&mut self, model: &ClusterModel, seen: bool, now: MonotonicTime) -> bool {
-        if now.since(self.at) > HARM_WITHIN {
+    /// Returns whether something has been lost for so long that defib must know. `observable`: every response reaches
+    /// defib.
+    pub(crate) fn is_lost(&mut self, model: &ClusterModel, observable: bool, now: MonotonicTime) -> bool {
+        if now.since(self.at) > HARM_WINDOW {
             return false;
         }
         for (name, node) in &model.nodes {
@@ -47,20 +55,26 @@ impl Stake {
                 .and_then(|hypervisor| hypervisor.guests.get(name))
                 .is_some_and(|guest| guest.stopped_on_purpose);
             if (stopped || node.faults.upgrading) && self.members.contains(name) {
-                self.taken.insert(name.clone());
+                self.stopped_by_operator.insert(name.clone());
             }
         }
-        let voters =
-            model.nodes.keys().filter(|name| model.etcd.is_serving(name) || self.taken.contains(*name)).count();
+        let voters = model
+            .nodes
+            .keys()
+            .filter(|name| model.etcd.is_serving(name) || self.stopped_by_operator.contains(*name))
+            .count();
         let served = model.nodes.keys().any(|name| model.is_ready(name));
-        if now.since(self.at) <= NO_STEP_ACTS_WITHIN {
+        if now.since(self.at) <= MIN_STEP_EFFECT_DELAY {
             (self.voters, self.served) = (self.voters.min(voters), self.served && served);
         }
-        let some_taken = !self.taken.is_empty();
-        let quorum_taken = some_taken && self.voters <= model.nodes.len() / 2 + self.taken.len();
-        let service_taken = some_taken && self.ready.is_subset(&self.taken);
-        let lost = seen && !quorum_taken && (voters < self.voters || (self.served && !served && !service_taken));
+        let any_stopped = !self.stopped_by_operator.is_empty();
+        let operator_broke_quorum =
+            any_stopped && self.voters <= model.nodes.len() / 2 + self.stopped_by_operator.len();
+        let operator_broke_service = any_stopped && self.ready.is_subset(&self.stopped_by_operator);
+        let lost = observable
+            && !operator_broke_quorum
+            && (voters < self.voters || (self.served && !served && !operator_broke_service));
         self.lost_since = lost.then(|| self.lost_since.unwrap_or(now));
-        self.lost_since.is_some_and(|since| now.since(since) > HARM_KNOWN_WITHIN)
+        self.lost_since.is_some_and(|since| now.since(since) > HARM_DETECTION_LAG)
     }
 }

@@ -1,20 +1,21 @@
-//! `docs/reference/causes.md`: the map of causes, and every link that follows from it. So a review shows all that a new
-//! row links.
+//! Generates `docs/reference/causes.md`: the causal map and every link that follows from it, so that a review shows all
+//! links that a new row adds.
 
 use std::fmt::Write;
 
 use defib_engine::diagnosis::map::{self, COMPONENTS, CausalLink, DependencyKind, FaultScope, LINK_OVERRIDES};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 
-pub(crate) fn write(page: &mut String) {
+pub(crate) fn write_causes(page: &mut String) {
     page.push_str(
         "\nEach [finding](findings.md) is about one part, and says how that part is unhealthy. Which finding can explain which follows \
          from that. [How defib finds the root](../diagnosis.md#how-defib-finds-the-root) explains the words.\n\n\
          ## Parts\n\n| part | always needs | needs directly | needs to live | a node's fault counts for the cluster on | findings |\n|---|---|---|---|---|---|\n",
     );
     for row in COMPONENTS {
-        let needs = [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::Liveness].map(|how| {
-            let used = row.dependencies.iter().filter(|(need, _)| *need == how).flat_map(|(_, all)| *all);
+        let needs = [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::Liveness].map(|kind| {
+            let used =
+                row.dependencies.iter().filter(|(need, _)| *need == kind).flat_map(|(_, components)| *components);
             Vec::from_iter(used.map(|part| part.spec().name)).join(", ")
         });
         let reach = match row.fault_scope {
@@ -22,25 +23,30 @@ pub(crate) fn write(page: &mut String) {
             FaultScope::Majority => "most nodes",
             FaultScope::VipHolder => "the last holder",
         };
-        let own = rules().filter(|rule| rule.component == row.component);
-        let own = Vec::from_iter(
-            own.map(|rule| format!("{} ({})", rule.name, format!("{:?}", rule.failure_mode).to_lowercase())),
+        let findings = all_rules().filter(|rule| rule.component == row.component);
+        let findings = Vec::from_iter(
+            findings.map(|rule| format!("{} ({})", rule.name, format!("{:?}", rule.failure_mode).to_lowercase())),
         );
-        let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), own.join(", "));
+        let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), findings.join(", "));
     }
     page.push_str("\n## Exceptions\n\n| cause | effect | explains it | why |\n|---|---|---|---|\n");
     for row in LINK_OVERRIDES {
-        let (causes, effects) = (names(row.causes.iter().copied()), names(row.effects.iter().copied()));
-        let _ = writeln!(page, "| {causes} | {effects} | {} | {} |", row.link.map_or("never", when), row.rationale);
+        let (causes, effects) = (join_names(row.causes.iter().copied()), join_names(row.effects.iter().copied()));
+        let _ = writeln!(
+            page,
+            "| {causes} | {effects} | {} | {} |",
+            row.link.map_or("never", describe_link),
+            row.rationale
+        );
     }
     page.push_str("\n## Every link\n\nThe findings that can explain each finding. While defib is cut off, `observer-isolated` explains them, too.\n");
-    for rule in rules() {
+    for rule in all_rules() {
         let _ = write!(page, "\n### {}\n\n", rule.name);
         let causes = || map::possible_causes(rule).filter(|(cause, _)| cause.component != map::Part::ObserverNetwork);
         for link in [CausalLink::Always, CausalLink::IfEarlier, CausalLink::IfRecent] {
-            let such = names(causes().filter(|(_, how)| *how == link).map(|(cause, _)| cause));
-            if !such.is_empty() {
-                let _ = writeln!(page, "- {}: {such}", when(link));
+            let cause_names = join_names(causes().filter(|(_, kind)| *kind == link).map(|(cause, _)| cause));
+            if !cause_names.is_empty() {
+                let _ = writeln!(page, "- {}: {cause_names}", describe_link(link));
             }
         }
         if causes().next().is_none() {
@@ -49,15 +55,15 @@ pub(crate) fn write(page: &mut String) {
     }
 }
 
-fn rules() -> impl Iterator<Item = &'static DiagnosisRule> {
+fn all_rules() -> impl Iterator<Item = &'static DiagnosisRule> {
     diagnosis::ALL_RULES.iter().copied()
 }
 
-fn names(rules: impl Iterator<Item = &'static DiagnosisRule>) -> String {
+fn join_names(rules: impl Iterator<Item = &'static DiagnosisRule>) -> String {
     Vec::from_iter(rules.map(|rule| rule.name)).join(", ")
 }
 
-fn when(link: CausalLink) -> &'static str {
+fn describe_link(link: CausalLink) -> &'static str {
     match link {
         CausalLink::Always => "always",
         CausalLink::IfEarlier => "if it began first",

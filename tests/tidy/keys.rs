@@ -1,86 +1,88 @@
-//! The tables of keys in `docs/configuration.md`, as `src/config/keys.rs` gives them through the JSON Schema.
+//! Generates the key tables in `docs/configuration.md` from the JSON Schema of `src/config/keys.rs`.
 //!
-//! Left out: the thresholds of findings, which `docs/reference/findings.md` lists.
+//! Does not cover finding thresholds, which `docs/reference/findings.md` lists.
 
 use std::fmt::Write;
 
 use serde_json::Value;
 
-pub(crate) const FILE: &str = "docs/configuration.md";
-const BEGIN: &str = "writes these tables. -->\n";
-const END: &str = "<!-- End of the generated tables. -->";
+pub(crate) const CONFIG_DOC: &str = "docs/configuration.md";
+const BEGIN_MARKER: &str = "writes these tables. -->\n";
+const END_MARKER: &str = "<!-- End of the generated tables. -->";
 
-/// The keys of the file whose inner keys have a table of their own, with its title.
-const APART: [(&str, &str); 3] = [
+/// Top-level keys whose nested keys get their own table, with its title.
+const SEPARATE_TABLES: [(&str, &str); 3] = [
     ("clusters", "Keys for each cluster"),
     ("notify", "Keys for each receiver"),
     ("hypervisors", "Keys for each hypervisor"),
 ];
 
-/// The page with its tables made anew. The text around them stays.
-pub(crate) fn page(written: &str) -> Result<String, String> {
-    let (before, rest) = written.split_once(BEGIN).ok_or_else(|| format!("{FILE} has no {BEGIN:?}"))?;
-    let (_, behind) = rest.split_once(END).ok_or_else(|| format!("{FILE} has no {END:?}"))?;
+/// Regenerates the tables in the page, keeping the text around them.
+pub(crate) fn regenerate_page(current: &str) -> Result<String, String> {
+    let (before, rest) =
+        current.split_once(BEGIN_MARKER).ok_or_else(|| format!("{CONFIG_DOC} has no {BEGIN_MARKER:?}"))?;
+    let (_, after) = rest.split_once(END_MARKER).ok_or_else(|| format!("{CONFIG_DOC} has no {END_MARKER:?}"))?;
     let schema = defib::config::config_schema();
-    let mut page = format!("{before}{BEGIN}");
-    let apart = APART.map(|(key, title)| (title, &schema["properties"][key]));
-    for (title, shape) in [("Keys for all clusters", &schema)].into_iter().chain(apart) {
+    let mut page = format!("{before}{BEGIN_MARKER}");
+    let separate = SEPARATE_TABLES.map(|(key, title)| (title, &schema["properties"][key]));
+    for (title, node) in [("Keys for all clusters", &schema)].into_iter().chain(separate) {
         let _ = write!(page, "\n### {title}\n\n| key | value | meaning |\n|---|---|---|\n");
-        rows(&mut page, "", shape);
+        write_rows(&mut page, "", node);
     }
-    Ok(format!("{page}\n{END}{behind}"))
+    Ok(format!("{page}\n{END_MARKER}{after}"))
 }
 
-/// A row for each key inside a shape: the required keys first, and below each key its inner keys.
-fn rows(page: &mut String, outer: &str, shape: &Value) {
-    let Some(map) = map(shape) else { return };
-    let required = |name: &str| map["required"].as_array().is_some_and(|all| all.iter().any(|one| one == name));
+/// Writes a row for each key of a schema node: required keys first, and each key followed by its nested keys.
+fn write_rows(page: &mut String, prefix: &str, node: &Value) {
+    let Some(map) = object_schema(node) else { return };
+    let required = |name: &str| map["required"].as_array().is_some_and(|names| names.iter().any(|entry| entry == name));
     let mut keys = Vec::from_iter(map["properties"].as_object().into_iter().flatten());
     keys.sort_by_key(|(name, _)| (!required(name), *name));
-    for (name, shape) in keys {
-        let path = format!("{outer}{name}");
+    for (name, node) in keys {
+        let path = format!("{prefix}{name}");
         let needed = if required(name) { "; required" } else { "" };
-        let about = shape["description"].as_str().unwrap_or_default();
-        let _ = writeln!(page, "| `{path}` | {}{needed} | {about} |", value(shape));
-        if APART.iter().all(|(key, _)| *key != path) {
-            rows(page, &format!("{path}."), shape);
+        let description = node["description"].as_str().unwrap_or_default();
+        let _ = writeln!(page, "| `{path}` | {}{needed} | {description} |", describe_value(node));
+        if SEPARATE_TABLES.iter().all(|(key, _)| *key != path) {
+            write_rows(page, &format!("{path}."), node);
         }
     }
 }
 
-/// The map of keys that a shape is, lists, or offers as one of its forms.
-fn map(shape: &Value) -> Option<&Value> {
-    if shape["properties"].is_object() {
-        return Some(shape);
+/// Returns the object schema that a node is, contains as items, or offers as an alternative.
+fn object_schema(node: &Value) -> Option<&Value> {
+    if node["properties"].is_object() {
+        return Some(node);
     }
-    let forms = shape["anyOf"].as_array().into_iter().flatten();
-    ["items", "additionalProperties"].iter().filter_map(|inner| shape.get(inner)).chain(forms).find_map(map)
+    let forms = node["anyOf"].as_array().into_iter().flatten();
+    ["items", "additionalProperties"].iter().filter_map(|inner| node.get(inner)).chain(forms).find_map(object_schema)
 }
 
-/// The possible values, in a few words.
-fn value(shape: &Value) -> String {
-    if let Some(words) = shape["enum"].as_array() {
-        return Vec::from_iter(words.iter().filter_map(Value::as_str).map(|word| format!("`{word}`"))).join(", ");
+/// Describes the allowed values briefly.
+fn describe_value(node: &Value) -> String {
+    if let Some(variants) = node["enum"].as_array() {
+        return Vec::from_iter(variants.iter().filter_map(Value::as_str).map(|variant| format!("`{variant}`")))
+            .join(", ");
     }
-    if let Some(forms) = shape["anyOf"].as_array() {
-        return Vec::from_iter(forms.iter().map(value)).join(" or ");
+    if let Some(forms) = node["anyOf"].as_array() {
+        return Vec::from_iter(forms.iter().map(describe_value)).join(" or ");
     }
-    match shape["type"].as_str() {
+    match node["type"].as_str() {
         Some("string") => "text".to_owned(),
-        Some("integer") => format!("{} to {}", shape["minimum"], shape["maximum"]),
-        Some("array") if shape["items"]["enum"].is_array() => format!("list of {}", value(&shape["items"])),
-        Some("array") => format!("list, at most {}", shape["maxItems"]),
-        _ => shape.get("maxProperties").map_or_else(|| "keys".to_owned(), |most| format!("names, at most {most}")),
+        Some("integer") => format!("{} to {}", node["minimum"], node["maximum"]),
+        Some("array") if node["items"]["enum"].is_array() => format!("list of {}", describe_value(&node["items"])),
+        Some("array") => format!("list, at most {}", node["maxItems"]),
+        _ => node.get("maxProperties").map_or_else(|| "keys".to_owned(), |max| format!("names, at most {max}")),
     }
 }
 
 #[test]
 fn every_key_has_its_row() -> Result<(), String> {
-    let page = page(&format!("before {BEGIN}stale{END} behind"))?;
+    let page = regenerate_page(&format!("before {BEGIN_MARKER}stale{END_MARKER} behind"))?;
     assert!(page.starts_with("before ") && page.ends_with(" behind") && !page.contains("stale"), "{page}");
     // Each key has one description in the schema, however deep it stands.
     let keys = defib::config::config_schema()["properties"].to_string().matches("\"description\":").count();
     assert_eq!(page.lines().filter(|line| line.starts_with("| `")).count(), keys, "{page}");
-    assert!(self::page("no marks").is_err());
+    assert!(self::regenerate_page("no marks").is_err());
     Ok(())
 }

@@ -1,68 +1,72 @@
-//! `docs/openapi.json`, made from the types that the API sends: their fields, comments and `serde` attributes.
+//! Generates `docs/openapi.json` from the API's types: their fields, doc comments and `serde` attributes.
 //!
-//! The sources are formatted, so they are read line by line. What this reader does not understand is an error.
-//! `tests/cli/api.rs` holds real answers against the result.
+//! The sources are formatted, so they are parsed line by line. Unsupported syntax is an error. `tests/cli/api.rs`
+//! validates real responses against the result.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{files, read, root};
+use super::{find_files, read_file, repo_root};
 
-const FILE: &str = "docs/openapi.json";
-/// The folders with the types, each with the prefix of their names in the document.
-const FOLDERS: [(&str, &str); 2] = [("src/show/api", ""), ("src/journal", "Journal")];
+const OPENAPI_FILE: &str = "docs/openapi.json";
+/// The directories with the types, each with the prefix of its schema names.
+const TYPE_DIRS: [(&str, &str); 2] = [("src/show/api", ""), ("src/journal", "Journal")];
 
-/// A type, a field or a variant, with what stands above it and below it.
+/// A parsed type, field or variant, with its comments, attributes and children.
 #[derive(Clone, Debug, Default)]
-struct Item {
+struct SourceItem {
     line: String,
-    about: Vec<String>,
+    docs: Vec<String>,
     serde: BTreeMap<String, String>,
     serialized: bool,
-    inner: Vec<Item>,
+    children: Vec<SourceItem>,
 }
 
-/// The items of these lines, which have this indentation.
-fn items(lines: &[&str], indent: usize) -> Vec<Item> {
-    let (mut all, mut next, mut at) = (Vec::new(), Item::default(), 0);
-    while let Some(line) = lines.get(at).map(|line| line.trim()) {
-        at += 1;
-        if let Some(about) = line.strip_prefix("///") {
-            next.about.push(about.trim().replace("[`", "`").replace("`]", "`"));
-        } else if let Some(words) = line.strip_prefix("#[serde(").and_then(|rest| rest.strip_suffix(")]")) {
-            let pairs = words.split(", ").map(|word| word.split_once(" = ").unwrap_or((word, "")));
+/// Parses the items at this indentation.
+fn parse_items(lines: &[&str], indent: usize) -> Vec<SourceItem> {
+    let (mut parsed, mut next, mut index) = (Vec::new(), SourceItem::default(), 0);
+    while let Some(line) = lines.get(index).map(|line| line.trim()) {
+        index += 1;
+        if let Some(doc) = line.strip_prefix("///") {
+            next.docs.push(doc.trim().replace("[`", "`").replace("`]", "`"));
+        } else if let Some(attributes) = line.strip_prefix("#[serde(").and_then(|rest| rest.strip_suffix(")]")) {
+            let pairs = attributes.split(", ").map(|attribute| attribute.split_once(" = ").unwrap_or((attribute, "")));
             next.serde.extend(pairs.map(|(key, value)| (key.to_owned(), value.trim_matches('"').to_owned())));
         } else if line.starts_with("#[") {
             next.serialized |= line.contains("Serialize");
         } else if !line.is_empty() && !line.starts_with("//") {
             let deeper = |line: &&&str| line.is_empty() || line.len() - line.trim_start().len() > indent;
-            let below = lines[at..].iter().take_while(deeper).count();
-            next.inner = items(&lines[at..at + below], indent + 4);
+            let body_len = lines[index..].iter().take_while(deeper).count();
+            next.children = parse_items(&lines[index..index + body_len], indent + 4);
             next.line = line.trim_end_matches([',', '{', ' ']).to_owned();
-            at += below;
-            all.extend((!line.starts_with('}')).then_some(std::mem::take(&mut next)));
+            index += body_len;
+            parsed.extend((!line.starts_with('}')).then_some(std::mem::take(&mut next)));
         }
     }
-    all
+    parsed
 }
 
-/// All types that can be sent, by their names in the document, and the schemas of those that are.
+/// All serializable types by schema name, and the schemas of those in use.
 #[derive(Default)]
-struct Types {
-    known: BTreeMap<String, (&'static str, Item)>,
+struct SchemaRegistry {
+    known: BTreeMap<String, (&'static str, SourceItem)>,
     schemas: Map<String, Value>,
 }
 
-impl Types {
-    fn read() -> Result<Types, String> {
-        let mut types = Types::default();
-        for (folder, prefix) in FOLDERS {
-            for file in files(root().join(folder), "rs")? {
-                for item in items(&Vec::from_iter(read(&file)?.lines()), 0).into_iter().filter(|item| item.serialized) {
+impl SchemaRegistry {
+    fn from_sources() -> Result<SchemaRegistry, String> {
+        let mut types = SchemaRegistry::default();
+        for (dir, prefix) in TYPE_DIRS {
+            for file in find_files(repo_root().join(dir), "rs")? {
+                for item in parse_items(&Vec::from_iter(read_file(&file)?.lines()), 0)
+                    .into_iter()
+                    .filter(|item| item.serialized)
+                {
                     let ["pub", "struct" | "enum", name] = Vec::from_iter(item.line.split(' '))[..] else { continue };
-                    if let Some((_, twin)) = types.known.insert(format!("{prefix}{name}"), (prefix, item.clone())) {
-                        return Err(format!("{folder} has `{}` twice", twin.line));
+                    if let Some((_, duplicate)) = types.known.insert(format!("{prefix}{name}"), (prefix, item.clone()))
+                    {
+                        return Err(format!("{dir} has `{}` twice", duplicate.line));
                     }
                 }
             }
@@ -70,22 +74,23 @@ impl Types {
         Ok(types)
     }
 
-    /// The schema of a type as it is written in the folder with this prefix.
-    fn of(&mut self, written: &str, prefix: &'static str) -> Result<Value, String> {
-        let around = |open: &str, close: &str| written.strip_prefix(open)?.strip_suffix(close);
-        if let Some(inner) = around("Option<", ">") {
-            return Ok(json!({ "anyOf": [self.of(inner, prefix)?, { "type": "null" }] }));
-        } else if let Some(inner) = around("Box<", ">") {
-            return self.of(inner, prefix);
-        } else if let Some(inner) = ["Vec<", "BTreeSet<", "VecDeque<"].iter().find_map(|open| around(open, ">")) {
-            return Ok(json!({ "type": "array", "items": self.of(inner, prefix)? }));
-        } else if let Some(inner) = around("BTreeMap<String, ", ">") {
-            return Ok(json!({ "type": "object", "additionalProperties": self.of(inner, prefix)? }));
-        } else if let Some(inner) = around("(", ")") {
-            let parts: Result<Vec<_>, _> = inner.split(", ").map(|part| self.of(part, prefix)).collect();
+    /// Returns the schema of a type as written in the directory with this prefix.
+    fn schema_for(&mut self, type_text: &str, prefix: &'static str) -> Result<Value, String> {
+        let strip_wrapper = |open: &str, close: &str| type_text.strip_prefix(open)?.strip_suffix(close);
+        if let Some(inner) = strip_wrapper("Option<", ">") {
+            return Ok(json!({ "anyOf": [self.schema_for(inner, prefix)?, { "type": "null" }] }));
+        } else if let Some(inner) = strip_wrapper("Box<", ">") {
+            return self.schema_for(inner, prefix);
+        } else if let Some(inner) = ["Vec<", "BTreeSet<", "VecDeque<"].iter().find_map(|open| strip_wrapper(open, ">"))
+        {
+            return Ok(json!({ "type": "array", "items": self.schema_for(inner, prefix)? }));
+        } else if let Some(inner) = strip_wrapper("BTreeMap<String, ", ">") {
+            return Ok(json!({ "type": "object", "additionalProperties": self.schema_for(inner, prefix)? }));
+        } else if let Some(inner) = strip_wrapper("(", ")") {
+            let parts: Result<Vec<_>, _> = inner.split(", ").map(|part| self.schema_for(part, prefix)).collect();
             return Ok(json!({ "type": "array", "prefixItems": parts?, "items": false }));
         }
-        Ok(match written {
+        Ok(match type_text {
             "String" | "&'static str" => json!({ "type": "string" }),
             "bool" => json!({ "type": "boolean" }),
             "u8" | "u16" | "u32" | "u64" | "usize" => json!({ "type": "integer", "minimum": 0 }),
@@ -93,105 +98,108 @@ impl Types {
             "f32" | "f64" => json!({ "type": "number" }),
             "Value" => json!({}),
             _ => {
-                let (name, prefix, item) = self.find(written, prefix)?;
+                let (name, prefix, item) = self.find_type(type_text, prefix)?;
                 if self.schemas.insert(name.clone(), self.schemas.get(&name).cloned().unwrap_or_default()).is_none() {
                     let schema = match item.line.starts_with("pub enum") {
-                        true => self.variants(&item, prefix)?,
-                        false => self.object(&item.inner, prefix)?,
+                        true => self.enum_schema(&item, prefix)?,
+                        false => self.object_schema(&item.children, prefix)?,
                     };
-                    self.schemas.insert(name.clone(), described(schema, &item));
+                    self.schemas.insert(name.clone(), with_description(schema, &item));
                 }
                 json!({ "$ref": format!("#/components/schemas/{name}") })
             }
         })
     }
 
-    /// A type of the same folder, or else of the journal.
-    fn find(&self, written: &str, prefix: &'static str) -> Result<(String, &'static str, Item), String> {
-        let name = written.rsplit("::").next().unwrap_or(written);
-        let own = (!written.starts_with("body::") && !written.starts_with("defib_journal::")).then_some(prefix);
-        let mut names = own.into_iter().chain(["Journal"]).map(|prefix| format!("{prefix}{name}"));
+    /// Looks up a type in the same directory, or else in the journal.
+    fn find_type(&self, type_text: &str, prefix: &'static str) -> Result<(String, &'static str, SourceItem), String> {
+        let name = type_text.rsplit("::").next().unwrap_or(type_text);
+        let local_prefix =
+            (!type_text.starts_with("body::") && !type_text.starts_with("defib_journal::")).then_some(prefix);
+        let mut names = local_prefix.into_iter().chain(["Journal"]).map(|prefix| format!("{prefix}{name}"));
         let found = names.find_map(|name| self.known.get(&name).map(|(prefix, item)| (name, *prefix, item.clone())));
-        found.ok_or_else(|| format!("tests/tidy/openapi.rs does not know the type {written}"))
+        found.ok_or_else(|| format!("tests/tidy/openapi.rs does not know the type {type_text}"))
     }
 
-    fn object(&mut self, fields: &[Item], prefix: &'static str) -> Result<Value, String> {
-        let (mut properties, mut required, mut beside) = (Map::new(), Vec::new(), Vec::new());
+    fn object_schema(&mut self, fields: &[SourceItem], prefix: &'static str) -> Result<Value, String> {
+        let (mut properties, mut required, mut flattened) = (Map::new(), Vec::new(), Vec::new());
         for field in fields.iter().filter(|field| !field.serde.contains_key("skip")) {
-            let (name, written) = field.line.split_once(": ").ok_or_else(|| format!("no field: {}", field.line))?;
+            let (name, type_text) = field.line.split_once(": ").ok_or_else(|| format!("no field: {}", field.line))?;
             let name = field.serde.get("rename").map_or(name.rsplit(' ').next().unwrap_or(name), String::as_str);
             if !field.serde.contains_key("flatten") {
-                properties.insert(name.to_owned(), described(self.of(written, prefix)?, field));
+                properties.insert(name.to_owned(), with_description(self.schema_for(type_text, prefix)?, field));
                 required.extend((!field.serde.contains_key("skip_serializing_if")).then(|| json!(name)));
                 continue;
             }
-            match self.find(written, prefix)? {
-                (_, _, item) if item.line.starts_with("pub enum") => beside.push(self.of(written, prefix)?),
+            match self.find_type(type_text, prefix)? {
+                (_, _, item) if item.line.starts_with("pub enum") => {
+                    flattened.push(self.schema_for(type_text, prefix)?)
+                }
                 (_, prefix, item) => {
-                    let inner = self.object(&item.inner, prefix)?;
+                    let inner = self.object_schema(&item.children, prefix)?;
                     properties.extend(inner["properties"].as_object().cloned().unwrap_or_default());
                     required.extend(inner["required"].as_array().cloned().unwrap_or_default());
                 }
             }
         }
         let mut object = json!({ "type": "object", "properties": properties, "required": required });
-        if !beside.is_empty() {
-            object["allOf"] = json!(beside);
+        if !flattened.is_empty() {
+            object["allOf"] = json!(flattened);
         }
         Ok(object)
     }
 
-    fn variants(&mut self, item: &Item, prefix: &'static str) -> Result<Value, String> {
+    fn enum_schema(&mut self, item: &SourceItem, prefix: &'static str) -> Result<Value, String> {
         if item.serde.get("rename_all").is_none_or(|case| case != "kebab-case") {
             return Err(format!("the variants of `{}` are not in kebab-case", item.line));
         }
         let mut forms = Vec::new();
-        for variant in &item.inner {
-            let (name, held) = variant.line.split_once('(').unwrap_or((&variant.line, ""));
-            let held = held.strip_suffix(')').map(|held| self.of(held, prefix)).transpose()?;
-            let word = json!({ "const": kebab(name) });
-            let mut object = self.object(&variant.inner, prefix)?;
-            let form = match (item.serde.get("tag"), item.serde.get("content"), held) {
-                (_, _, held) if variant.serde.contains_key("untagged") => {
-                    let mut form = held.unwrap_or(object);
+        for variant in &item.children {
+            let (name, payload) = variant.line.split_once('(').unwrap_or((&variant.line, ""));
+            let payload = payload.strip_suffix(')').map(|payload| self.schema_for(payload, prefix)).transpose()?;
+            let tag_value = json!({ "const": to_kebab_case(name) });
+            let mut object = self.object_schema(&variant.children, prefix)?;
+            let form = match (item.serde.get("tag"), item.serde.get("content"), payload) {
+                (_, _, payload) if variant.serde.contains_key("untagged") => {
+                    let mut form = payload.unwrap_or(object);
                     form["title"] = json!("of a later version");
                     form
                 }
-                (None, None, None) if variant.inner.is_empty() => word,
-                (Some(tag), Some(content), Some(held)) => {
-                    json!({ "type": "object", "properties": { tag: word, content: held }, "required": [tag, content] })
+                (None, None, None) if variant.children.is_empty() => tag_value,
+                (Some(tag), Some(content), Some(payload)) => {
+                    json!({ "type": "object", "properties": { tag: tag_value, content: payload }, "required": [tag, content] })
                 }
                 (Some(tag), None, None) => {
-                    object["properties"][tag] = word;
-                    object["required"].as_array_mut().into_iter().for_each(|all| all.push(json!(tag)));
+                    object["properties"][tag] = tag_value;
+                    object["required"].as_array_mut().into_iter().for_each(|required| required.push(json!(tag)));
                     object
                 }
                 _ => return Err(format!("tests/tidy/openapi.rs does not know the form of {}", variant.line)),
             };
-            forms.push(described(form, variant));
+            forms.push(with_description(form, variant));
         }
         Ok(json!({ "anyOf": forms }))
     }
 }
 
-fn described(mut schema: Value, item: &Item) -> Value {
-    schema["description"] = json!(item.about.join(" "));
+fn with_description(mut schema: Value, item: &SourceItem) -> Value {
+    schema["description"] = json!(item.docs.join(" "));
     schema
 }
 
-fn kebab(name: &str) -> String {
-    let letter = |(at, letter): (usize, char)| match letter.is_ascii_uppercase() && at > 0 {
+fn to_kebab_case(name: &str) -> String {
+    let letter = |(index, letter): (usize, char)| match letter.is_ascii_uppercase() && index > 0 {
         true => format!("-{}", letter.to_ascii_lowercase()),
         false => letter.to_ascii_lowercase().to_string(),
     };
     name.chars().enumerate().map(letter).collect()
 }
 
-/// A GET: its name, what it is for, its parameters, and its answers by status.
-fn get(name: &str, summary: &str, parameters: &[(&str, &str, &str)], responses: Value) -> Value {
-    let parameter = |(place, name, about): &(&str, &str, &str)| {
+/// Builds a GET operation from its id, summary, parameters and responses by status.
+fn get_operation(name: &str, summary: &str, parameters: &[(&str, &str, &str)], responses: Value) -> Value {
+    let parameter = |(location, name, description): &(&str, &str, &str)| {
         let schema = json!({ "type": if *name == "after" { "integer" } else { "string" } });
-        json!({ "in": place, "name": name, "description": about, "required": *place == "path", "schema": schema })
+        json!({ "in": location, "name": name, "description": description, "required": *location == "path", "schema": schema })
     };
     let parameters = Vec::from_iter(parameters.iter().map(parameter));
     let mut get = json!({ "operationId": name, "summary": summary, "parameters": parameters });
@@ -199,61 +207,64 @@ fn get(name: &str, summary: &str, parameters: &[(&str, &str, &str)], responses: 
     json!({ "get": get })
 }
 
-fn paths(types: &mut Types) -> Result<Value, String> {
-    let mut answer = |about: &str, written: &str| {
-        let content = json!({ "application/json": { "schema": types.of(written, "")? } });
-        Ok::<_, String>(json!({ "description": about, "content": content }))
+fn build_paths(types: &mut SchemaRegistry) -> Result<Value, String> {
+    let mut json_response = |description: &str, type_text: &str| {
+        let content = json!({ "application/json": { "schema": types.schema_for(type_text, "")? } });
+        Ok::<_, String>(json!({ "description": description, "content": content }))
     };
-    let text =
-        |about: &str| json!({ "description": about, "content": { "text/plain": { "schema": { "type": "string" } } } });
+    let text = |description: &str| json!({ "description": description, "content": { "text/plain": { "schema": { "type": "string" } } } });
     let health = |name: &str, summary: &str| {
-        let mut path = get(name, summary, &[], json!({ "200": text("Yes."), "503": text("No, with the reason.") }));
+        let mut path =
+            get_operation(name, summary, &[], json!({ "200": text("Yes."), "503": text("No, with the reason.") }));
         let responses = json!({ "200": { "description": "Yes." }, "503": { "description": "No." } });
         path["head"] = json!({ "operationId": format!("{name}Head"), "summary": summary, "responses": responses });
         path
     };
     Ok(json!({
-        "/api/v1/status": get("status", "The state of every cluster", &[("query", "cluster", "Only this cluster.")], json!({
-            "200": answer("One state for each cluster.", "Vec<State>")?,
-            "404": answer("defib does not watch this cluster.", "Answer")?,
+        "/api/v1/status": get_operation("status", "The state of every cluster", &[("query", "cluster", "Only this cluster.")], json!({
+            "200": json_response("One state for each cluster.", "Vec<State>")?,
+            "404": json_response("defib does not watch this cluster.", "Answer")?,
         })),
-        "/api/v1/clusters/{cluster}/plans": get("plans", "What defib would do, or what blocks it. Nothing is started", &[
+        "/api/v1/clusters/{cluster}/plans": get_operation("plans", "What defib would do, or what blocks it. Nothing is started", &[
             ("path", "cluster", "The cluster."), ("query", "playbook", "Only this playbook."), ("query", "node", "Only this node."),
         ], json!({
-            "200": answer("The plans; or `answer` is `refused`, and `text` says why.", "Answer")?,
-            "503": answer("defib is busy, or is ending.", "Answer")?,
-            "504": answer("defib's loop did not answer in time.", "Answer")?,
+            "200": json_response("The plans; or `answer` is `refused`, and `text` says why.", "Answer")?,
+            "503": json_response("defib is busy, or is ending.", "Answer")?,
+            "504": json_response("defib's loop did not answer in time.", "Answer")?,
         })),
-        "/api/v1/history": get("history", "The newest 500 records since defib started, the oldest first", &[
+        "/api/v1/history": get_operation("history", "The newest 500 records since defib started, the oldest first", &[
             ("query", "after", "Only records with a greater `revision`."),
-        ], json!({ "200": answer("The records.", "Vec<Record>")? })),
-        "/api/v1/openapi.json": get("openapi", "This document", &[], json!({ "200": answer("The document.", "Value")? })),
+        ], json!({ "200": json_response("The records.", "Vec<Record>")? })),
+        "/api/v1/openapi.json": get_operation("openapi", "This document", &[], json!({ "200": json_response("The document.", "Value")? })),
         "/healthz": health("healthz", "Whether defib's loop runs"),
         "/readyz": health("readyz", "Whether defib has judged every cluster, and can write its journal"),
-        "/metrics": get("metrics", "The metrics for Prometheus", &[], json!({ "200": text("The metrics.") })),
+        "/metrics": get_operation("metrics", "The metrics for Prometheus", &[], json!({ "200": text("The metrics.") })),
     }))
 }
 
-fn document() -> Result<String, String> {
-    let mut types = Types::read()?;
-    let about = "What defib knows about its clusters. Nothing here changes anything. Within a version, keys may be \
+fn build_document() -> Result<String, String> {
+    let mut types = SchemaRegistry::from_sources()?;
+    let description = "What defib knows about its clusters. Nothing here changes anything. Within a version, keys may be \
                  added, but never renamed or removed.";
     let document = json!({
         "openapi": "3.1.0",
-        "info": { "title": "defib", "version": defib::api::API_VERSION.to_string(), "description": about },
-        "paths": paths(&mut types)?,
+        "info": { "title": "defib", "version": defib::api::API_VERSION.to_string(), "description": description },
+        "paths": build_paths(&mut types)?,
         "components": { "schemas": types.schemas },
     });
     serde_json::to_string_pretty(&document).map(|text| text + "\n").map_err(|error| error.to_string())
 }
 
 #[test]
-fn the_description_of_the_api_is_that_of_its_types() -> Result<(), String> {
-    let (file, made) = (root().join(FILE), document()?);
+fn openapi_document_is_up_to_date() -> Result<(), String> {
+    let (file, generated) = (repo_root().join(OPENAPI_FILE), build_document()?);
     if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
         assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
-        std::fs::write(&file, &made).map_err(|error| format!("{FILE}: {error}"))?;
+        std::fs::write(&file, &generated).map_err(|error| format!("{OPENAPI_FILE}: {error}"))?;
     }
-    assert!(read(&file)? == made, "{FILE} is out of date: UPDATE_REFERENCE=1 cargo test -p defib --test tidy");
+    assert!(
+        read_file(&file)? == generated,
+        "{OPENAPI_FILE} is out of date: UPDATE_REFERENCE=1 cargo test -p defib --test tidy"
+    );
     Ok(())
 }

@@ -1,30 +1,31 @@
-//! What the pages say of the repository is true.
+//! Checks the documentation's statements about the repository.
 
 use std::path::PathBuf;
 
 use defib_engine::proof::PlaybookProof;
 
-/// Files and folders that a page names in backticks: `src/…`, `tests/…`, `docs/…`, `deploy/…`, `playbooks/…`. A name
-/// with a placeholder or a star is none.
-fn named(page: &str) -> impl Iterator<Item = &str> {
-    let folders = ["src/", "tests/", "docs/", "deploy/", "playbooks/"];
-    let path = |text: &&str| text.chars().all(|letter| letter.is_ascii_alphanumeric() || "./_-".contains(letter));
+/// Returns the paths that a page names in backticks: `src/…`, `tests/…`, `docs/…`, `deploy/…`, `playbooks/…`. Skips
+/// paths with a placeholder or a glob.
+fn mentioned_paths(page: &str) -> impl Iterator<Item = &str> {
+    let prefixes = ["src/", "tests/", "docs/", "deploy/", "playbooks/"];
+    let is_plain_path =
+        |text: &&str| text.chars().all(|letter| letter.is_ascii_alphanumeric() || "./_-".contains(letter));
     page.split('`')
         .skip(1)
         .step_by(2)
-        .filter(move |text| folders.iter().any(|folder| text.starts_with(folder)))
-        .filter(path)
+        .filter(move |text| prefixes.iter().any(|prefix| text.starts_with(prefix)))
+        .filter(is_plain_path)
 }
 
 #[test]
-fn every_file_that_a_page_names_is_there() -> Result<(), String> {
-    let root = super::root();
-    let mut pages: Vec<PathBuf> = super::files(root.join("docs"), "md")?;
+fn every_path_in_the_docs_exists() -> Result<(), String> {
+    let root = super::repo_root();
+    let mut pages: Vec<PathBuf> = super::find_files(root.join("docs"), "md")?;
     pages.extend(["README.md", "CONTRIBUTING.md", "SECURITY.md"].map(|name| root.join(name)));
     let (mut found, mut missing) = (0, Vec::new());
     for page in pages {
-        let text = super::read(&page)?;
-        for path in named(&text) {
+        let text = super::read_file(&page)?;
+        for path in mentioned_paths(&text) {
             found += 1;
             if !root.join(path).exists() {
                 missing.push(format!("{}: {path}", page.display()));
@@ -33,13 +34,13 @@ fn every_file_that_a_page_names_is_there() -> Result<(), String> {
     }
     assert!(found > 50, "only {found} names were found");
     assert!(missing.is_empty(), "these are named and not there:\n{}", missing.join("\n"));
-    assert_eq!(named("`src/a.rs` src/b.rs `src/<x>.rs` `tests/*.txt`").collect::<Vec<_>>(), ["src/a.rs"]);
+    assert_eq!(mentioned_paths("`src/a.rs` src/b.rs `src/<x>.rs` `tests/*.txt`").collect::<Vec<_>>(), ["src/a.rs"]);
     Ok(())
 }
 
 #[test]
-fn the_key_that_allows_each_playbook_is_right() -> Result<(), String> {
-    let page = super::read(&super::root().join("docs/configuration.md"))?;
+fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
+    let page = super::read_file(&super::repo_root().join("docs/configuration.md"))?;
     for playbook in defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
     {
@@ -59,9 +60,9 @@ fn the_key_that_allows_each_playbook_is_right() -> Result<(), String> {
 /// Without `--rev` each member hashes up to its own newest revision, and healthy members differ.
 #[test]
 fn every_comparison_of_etcd_hashes_names_a_revision() -> Result<(), String> {
-    let mut pages = super::files(super::root().join("docs"), "md")?;
-    pages.push(super::root().join("README.md"));
-    let text = pages.iter().map(|page| super::read(page)).collect::<Result<String, _>>()?.replace("\\\n", " ");
+    let mut pages = super::find_files(super::repo_root().join("docs"), "md")?;
+    pages.push(super::repo_root().join("README.md"));
+    let text = pages.iter().map(|page| super::read_file(page)).collect::<Result<String, _>>()?.replace("\\\n", " ");
     let commands: Vec<&str> = text.lines().filter(|line| line.contains("endpoint hashkv")).collect();
     assert!(!commands.is_empty() && commands.iter().all(|line| line.contains(" --rev ")), "{commands:#?}");
     Ok(())

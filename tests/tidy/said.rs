@@ -1,22 +1,22 @@
-//! What the engine can say and do, each with what an output line of some scenario must show for it.
+//! Scenario coverage: every output of the engine must appear in an output line of some scenario.
 //!
-//! Made from the engine's own tables, so that whoever adds a finding, a check, a playbook or an action is asked for a
-//! scenario. Left out: whether the scenario is a good one.
+//! The list is derived from the engine's tables, so a new finding, check, playbook or action requires a scenario. Does
+//! not check the quality of that scenario.
 
 use defib_engine::action::ACTION_SPECS;
 use defib_engine::check::{GUARDS, REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis;
 
-/// Something that must be shown: its name, the label of the lines that may show it, and the words of which one of them
-/// must hold one.
-pub(crate) struct Wanted {
+/// A required output: its name, the label of the lines that may show it, and patterns of which such a line must contain
+/// one.
+pub(crate) struct RequiredOutput {
     name: String,
     label: &'static str,
-    words: Vec<String>,
+    patterns: Vec<String>,
 }
 
-/// How the engine says that a hold ends, as the lines end.
-const LIFTS: [(&str, &str); 11] = [
+/// The line endings with which the engine describes each unblock condition.
+const UNBLOCK_PHRASES: [(&str, &str); 11] = [
     ("at a time", "; for another "),
     ("when a finding clears", " ends"),
     ("when a probe answers", "; until a new look clears it"),
@@ -30,70 +30,70 @@ const LIFTS: [(&str, &str); 11] = [
     ("when it is armed", "; until it is allowed"),
 ];
 
-/// What only a person begins is held in the answer to one: the lines of its playbooks, and of the checks that hold
-/// each.
-const ANSWERED: [&str; 2] = ["                 ", "                   "];
-/// Checks that only such playbooks require.
-const ASKED_FOR: [&str; 1] = ["member-lost"];
+/// Blockers of manual-only playbooks appear only in a command's reply. These are the indents of its playbook lines and
+/// check lines.
+const REPLY_INDENTS: [&str; 2] = ["                 ", "                   "];
+/// Checks that only manual-only playbooks require.
+const MANUAL_ONLY_CHECKS: [&str; 1] = ["member-lost"];
 
-/// How a run ends.
-const ENDS: [&str; 7] =
+const RUN_RESULTS: [&str; 7] =
     [" recovered: ", " helped: ", " failed: ", " came-back: ", " refused: ", " withdrawn: ", " cut-off: "];
 
-/// Everything that must be shown.
-pub(crate) fn wanted() -> Result<Vec<Wanted>, String> {
-    let mut all = Vec::new();
-    let mut want = |name: String, label: &'static str, words: Vec<String>| all.push(Wanted { name, label, words });
+pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
+    let mut outputs = Vec::new();
+    let mut require = |name: String, label: &'static str, patterns: Vec<String>| {
+        outputs.push(RequiredOutput { name, label, patterns })
+    };
     for rule in diagnosis::ALL_RULES {
-        // Its name, its node if it has one, and in full what was seen: a scenario that is not about it leaves that out.
-        let told = ["", " cp1", " cp2", " cp3"].map(|node| format!(" {}{node}: ", rule.name)).to_vec();
-        want(format!("finding {} raised", rule.name), " finding ", told.clone());
-        want(format!("finding {} cleared", rule.name), " cleared ", told);
+        // Name, node (if any) and full evidence: a scenario that is not about this finding omits the evidence.
+        let finding_patterns = ["", " cp1", " cp2", " cp3"].map(|node| format!(" {}{node}: ", rule.name)).to_vec();
+        require(format!("finding {} raised", rule.name), " finding ", finding_patterns.clone());
+        require(format!("finding {} cleared", rule.name), " cleared ", finding_patterns);
     }
     let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check: &&SafetyCheck| check.name).chain(["when"]);
     for check in checks {
-        if ASKED_FOR.contains(&check) {
-            want(format!("check {check} that holds"), ANSWERED[1], vec![format!(" ({check})")]);
+        if MANUAL_ONLY_CHECKS.contains(&check) {
+            require(format!("check {check} that holds"), REPLY_INDENTS[1], vec![format!(" ({check})")]);
             continue;
         }
-        want(format!("check {check} that holds"), " hold     ", vec![format!(": {check}: ")]);
+        require(format!("check {check} that holds"), " hold     ", vec![format!(": {check}: ")]);
     }
     for playbook in defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
     {
         let name = &playbook.name;
-        want(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
+        require(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
         if playbook.is_manual_only() {
-            let held = ["cp1", "cp2", "cp3"].map(|node| format!("{name} {node} held for "));
-            want(format!("playbook {name} that is held"), ANSWERED[0], held.to_vec());
+            let blocked = ["cp1", "cp2", "cp3"].map(|node| format!("{name} {node} held for "));
+            require(format!("playbook {name} that is held"), REPLY_INDENTS[0], blocked.to_vec());
         } else {
-            want(format!("playbook {name} that is held"), " hold     ", vec![format!("{name} ")]);
+            require(format!("playbook {name} that is held"), " hold     ", vec![format!("{name} ")]);
         }
         if let Some(next) = &playbook.on_failure {
-            want(format!("the level from {name} to {next}"), " run      R-", vec![format!("; next level: {next}")]);
+            require(format!("the level from {name} to {next}"), " run      R-", vec![format!("; next level: {next}")]);
         }
     }
     for form in ACTION_SPECS {
-        want(format!("action {}", form.name), " start    ", vec![format!(" {} ", form.name)]);
+        require(format!("action {}", form.name), " start    ", vec![format!(" {} ", form.name)]);
     }
-    for (name, words) in LIFTS {
-        want(format!("a hold that lifts {name}"), " hold     ", vec![words.to_owned()]);
+    for (name, phrase) in UNBLOCK_PHRASES {
+        require(format!("a hold that lifts {name}"), " hold     ", vec![phrase.to_owned()]);
     }
-    for end in ENDS {
-        want(format!("a run that is{end}"), " run      R-", vec![end.to_owned()]);
+    for end in RUN_RESULTS {
+        require(format!("a run that is{end}"), " run      R-", vec![end.to_owned()]);
     }
-    Ok(all)
+    Ok(outputs)
 }
 
-/// What no output line shows.
-pub(crate) fn missing(scenarios: &str) -> Result<Vec<String>, String> {
+/// Returns the required outputs that no scenario shows.
+pub(crate) fn uncovered_outputs(scenarios: &str) -> Result<Vec<String>, String> {
     let output: Vec<&str> = scenarios
         .lines()
         .filter(|line| line.starts_with(|first: char| first.is_ascii_digit() || first == ' '))
         .collect();
-    let shown = |wanted: &Wanted| {
-        let told = |rest: &str| wanted.words.iter().any(|words| rest.contains(words.as_str()));
-        output.iter().filter_map(|line| line.split_once(wanted.label)).any(|(_, rest)| told(rest))
+    let is_covered = |required: &RequiredOutput| {
+        let matches = |rest: &str| required.patterns.iter().any(|pattern| rest.contains(pattern.as_str()));
+        output.iter().filter_map(|line| line.split_once(required.label)).any(|(_, rest)| matches(rest))
     };
-    Ok(wanted()?.into_iter().filter(|wanted| !shown(wanted)).map(|wanted| wanted.name).collect())
+    Ok(required_outputs()?.into_iter().filter(|required| !is_covered(required)).map(|required| required.name).collect())
 }

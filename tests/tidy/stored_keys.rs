@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use syn::{Attribute, Fields, Item, Meta};
 
-use super::{read, root, sources};
+use super::{read_file, read_sources, repo_root};
 
 const FILE: &str = "tests/tidy/stored_keys.txt";
 
@@ -112,11 +112,11 @@ fn lost_lines<'a>(pinned: &'a str, current: &[KeySet]) -> Vec<&'a str> {
 #[test]
 fn stored_and_published_keys_are_unchanged() -> Result<(), String> {
     let mut current = Vec::new();
-    for source in sources()?.iter().filter(|source| source.path.starts_with("src/")) {
+    for source in read_sources()?.iter().filter(|source| source.path.starts_with("src/")) {
         current.extend(key_sets(&source.text).map_err(|error| format!("{}: {error}", source.path))?);
     }
-    let file = root().join(FILE);
-    assert_eq!(lost_lines(&read(&file)?, &current), Vec::<&str>::new(), "a key in these lines of {FILE} changed");
+    let file = repo_root().join(FILE);
+    assert_eq!(lost_lines(&read_file(&file)?, &current), Vec::<&str>::new(), "a key in these lines of {FILE} changed");
     let mut lines: Vec<String> = current.iter().map(to_line).collect();
     lines.sort();
     let expected = lines.join("\n") + "\n";
@@ -124,7 +124,7 @@ fn stored_and_published_keys_are_unchanged() -> Result<(), String> {
         assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
         std::fs::write(&file, &expected).map_err(|error| format!("{FILE}: {error}"))?;
     }
-    assert!(read(&file)? == expected, "{FILE} lacks new keys: UPDATE_REFERENCE=1 cargo test --test tidy");
+    assert!(read_file(&file)? == expected, "{FILE} lacks new keys: UPDATE_REFERENCE=1 cargo test --test tidy");
     Ok(())
 }
 

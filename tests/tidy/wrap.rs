@@ -1,96 +1,100 @@
-//! How wide a line of Markdown may be: generated pages are wrapped here, and every page is checked.
+//! Markdown line width: wraps generated pages, and checks every page.
 //!
-//! Tables, headings and code blocks cannot be broken, so they may be wide. So may a line that has only one address, or
-//! one text in backticks: a command stays on one line, so that people can copy it and search for it.
+//! Tables, headings and code blocks cannot be wrapped, so they may be wide. So may a line with only one URL or one code
+//! span: a command stays on one line, so that it can be copied and searched for.
 
-use super::shape::COLUMNS_MAX;
+use super::shape::MAX_COLUMNS;
 
-/// The page with each line broken that is too wide.
-pub(crate) fn wrapped(page: &str) -> String {
-    lines(page).into_iter().flatten().map(|line| line + "\n").collect()
+/// Returns the page with overlong lines wrapped.
+pub(crate) fn wrap_page(page: &str) -> String {
+    wrap_lines(page).into_iter().flatten().map(|line| line + "\n").collect()
 }
 
 /// The numbers of the lines that are too wide and can be broken.
-fn wide(page: &str) -> Vec<usize> {
-    lines(page).iter().enumerate().filter(|(_, parts)| parts.len() > 1).map(|(index, _)| index + 1).collect()
+fn wide_line_numbers(page: &str) -> Vec<usize> {
+    wrap_lines(page).iter().enumerate().filter(|(_, parts)| parts.len() > 1).map(|(index, _)| index + 1).collect()
 }
 
-/// Each line, in the parts that it must be broken into.
-fn lines(page: &str) -> Vec<Vec<String>> {
+/// Returns each line split into its wrapped parts.
+fn wrap_lines(page: &str) -> Vec<Vec<String>> {
     let (mut fenced, mut in_prose) = (false, false);
     let parts = |line: &str| {
         let text = line.trim_start();
         let fence = text.starts_with("```");
         fenced ^= fence;
-        // Right below prose, an indented line goes on with it.
+        // An indented line directly below prose continues that prose.
         let code = fence || fenced || (!in_prose && line.starts_with("    "));
         in_prose = !(code || text.is_empty() || text.starts_with(['|', '#']));
-        if in_prose && columns(line) > COLUMNS_MAX { broken(line) } else { vec![line.to_owned()] }
+        if in_prose && column_count(line) > MAX_COLUMNS { wrap_line(line) } else { vec![line.to_owned()] }
     };
     page.lines().map(parts).collect()
 }
 
-/// A line of prose in parts. Those of a list item stand below its text.
-fn broken(line: &str) -> Vec<String> {
+/// Wraps a line of prose. Continuation lines of a list item are aligned with its text.
+fn wrap_line(line: &str) -> Vec<String> {
     let text = line.trim_start();
-    let text = text.split_once(' ').filter(|(first, _)| begins_item(first)).map_or(text, |(_, rest)| rest);
+    let text = text.split_once(' ').filter(|(first, _)| is_list_marker(first)).map_or(text, |(_, rest)| rest);
     let lead = &line[..line.len() - text.len()];
     let mut parts: Vec<String> = Vec::new();
-    for word in words(text) {
+    for word in split_at_breaks(text) {
         match parts.last_mut() {
             None => parts.push(format!("{lead}{word}")),
-            Some(last) if columns(last) + 1 + columns(&word) <= COLUMNS_MAX => last.extend([" ", &word]),
+            Some(last) if column_count(last) + 1 + column_count(&word) <= MAX_COLUMNS => last.extend([" ", &word]),
             Some(_) => parts.push(" ".repeat(lead.len()) + &word),
         }
     }
     parts
 }
 
-/// The pieces between which a line may break. None begins with a sign that has a meaning at the beginning of a line.
-fn words(text: &str) -> Vec<String> {
+/// Splits text at possible line breaks. No piece starts with a character that is Markdown syntax at the start of a
+/// line.
+fn split_at_breaks(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for word in text.split(' ') {
-        let sign = begins_item(word) || word.chars().all(|one| "-=".contains(one)) || word.starts_with(SIGNS);
+        let is_syntax =
+            is_list_marker(word) || word.chars().all(|letter| "-=".contains(letter)) || word.starts_with(BLOCK_MARKERS);
         match words.last_mut() {
-            Some(last) if sign || last.matches('`').count() % 2 == 1 => last.extend([" ", word]),
+            Some(last) if is_syntax || last.matches('`').count() % 2 == 1 => last.extend([" ", word]),
             _ => words.push(word.to_owned()),
         }
     }
     words
 }
 
-/// A heading, a quotation, a table and HTML begin with these.
-const SIGNS: [char; 4] = ['#', '>', '|', '<'];
+/// These start a heading, a quotation, a table and HTML.
+const BLOCK_MARKERS: [char; 4] = ['#', '>', '|', '<'];
 
-fn begins_item(word: &str) -> bool {
+fn is_list_marker(word: &str) -> bool {
     ["-", "*", "+"].contains(&word) || word.strip_suffix(['.', ')']).is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
-fn columns(text: &str) -> usize {
+fn column_count(text: &str) -> usize {
     text.chars().count()
 }
 
 #[test]
 fn every_line_of_a_page_is_short() -> Result<(), String> {
-    let root = super::root();
-    // Not the whole root: what is built has pages of other people.
+    let root = super::repo_root();
+    // Not the whole root: build output contains third-party pages.
     let top = std::fs::read_dir(&root).map_err(|error| error.to_string())?.flatten().map(|entry| entry.path());
-    let mut pages = Vec::from_iter(top.filter(|path| path.extension().is_some_and(|end| end == "md")));
-    for folder in ["deploy", "docs", "playbooks", "src", "tests"] {
-        pages.extend(super::files(root.join(folder), "md")?);
+    let mut pages = Vec::from_iter(top.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
+    for dir in ["deploy", "docs", "playbooks", "src", "tests"] {
+        pages.extend(super::find_files(root.join(dir), "md")?);
     }
     assert!(pages.len() > 30, "only {} pages were found", pages.len());
     let mut found = Vec::new();
     for page in pages {
-        found.extend(wide(&super::read(&page)?).into_iter().map(|line| format!("{}:{line}", page.display())));
+        found.extend(
+            wide_line_numbers(&super::read_file(&page)?).into_iter().map(|line| format!("{}:{line}", page.display())),
+        );
     }
-    assert!(found.is_empty(), "these lines have more than {COLUMNS_MAX} columns:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "these lines have more than {MAX_COLUMNS} columns:\n{}", found.join("\n"));
     Ok(())
 }
 
 #[test]
-fn a_wide_line_of_a_page_is_found_and_broken() {
-    let full = "ä".repeat(COLUMNS_MAX - 2);
+fn detects_and_wraps_wide_markdown_lines() {
+    let full = "ä".repeat(MAX_COLUMNS - 2);
     for (page, found) in [
         (format!("{full} x"), vec![]),
         (format!("{full} xx"), vec![1]),
@@ -101,8 +105,8 @@ fn a_wide_line_of_a_page_is_found_and_broken() {
         (format!("https://{full}"), vec![]),
         (format!("- `{full} x`"), vec![]),
     ] {
-        assert_eq!(wide(&page), found, "{page}");
+        assert_eq!(wide_line_numbers(&page), found, "{page}");
     }
-    assert_eq!(wrapped(&format!("- {full} `a b`")), format!("- {full}\n  `a b`\n"));
-    assert_eq!(wrapped(&format!("{full} x 1. y")), format!("{full}\nx 1. y\n"));
+    assert_eq!(wrap_page(&format!("- {full} `a b`")), format!("- {full}\n  `a b`\n"));
+    assert_eq!(wrap_page(&format!("{full} x 1. y")), format!("{full}\nx 1. y\n"));
 }

@@ -1,23 +1,23 @@
-//! `defib credentials issue`: client certificates for defib, with the least rights that it needs.
+//! `defib credentials issue`: issues least-privilege client certificates for defib.
 //!
-//! The CA's key is read and used to sign; defib never writes it. All files are made before the first is written. Only
-//! their owner can read them. An existing file is replaced only on request.
+//! The CA key is only read for signing and never written. All files are generated before the first is written, and only
+//! their owner can read them. Existing files are replaced only with `--force`.
 
-mod authorities;
+mod talos_ca;
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
 
-use super::super::{Exit, error_line, format_error_chain, out};
+use super::super::{CliExit, format_error_chain, print_error, print_line};
 use crate::ca::{CaError, CertificateAuthority, IssuedCertificate};
 use crate::client::credential::CredentialError;
 use crate::client::tls::PemSource;
 use crate::private_files;
 
 #[derive(Debug, Args)]
-pub(super) struct Issue {
+pub(super) struct IssueArgs {
     /// A control plane's machine configuration of Talos, or its secrets
     #[arg(long, value_name = "FILE", required_unless_present_any = ["kubernetes", "etcd"])]
     from: Option<PathBuf>,
@@ -38,143 +38,146 @@ pub(super) struct Issue {
     force: bool,
 }
 
-/// The purpose of a certificate.
-struct Purpose {
-    /// The key in `defib.yaml`, and the files' name.
+/// The service that a client certificate is issued for.
+struct CertificateProfile {
+    /// The key in `defib.yaml` and the file stem.
     name: &'static str,
     group: Option<&'static str>,
     /// What the owner of the certificate may do.
-    may: &'static str,
-    /// Words in the names that Talos, kubeadm and k3s give to their other CAs.
-    others: &'static [&'static str],
+    permissions: &'static str,
+    /// Substrings of the names that Talos, kubeadm and k3s give to their other CAs.
+    other_ca_keywords: &'static [&'static str],
 }
 
-const KUBERNETES: Purpose = Purpose {
+const KUBERNETES: CertificateProfile = CertificateProfile {
     name: "kubernetes",
     // Kubernetes' own roles let this group read the health endpoints and the metrics, and nothing else.
     group: Some("system:monitoring"),
-    may: "may read health and metrics of the API servers, and nothing else",
-    others: &["etcd", "front-proxy", "request-header", "talos"],
+    permissions: "may read health and metrics of the API servers, and nothing else",
+    other_ca_keywords: &["etcd", "front-proxy", "request-header", "talos"],
 };
 
-/// The role with which the certificate for Kubernetes also shows the workers. Scripts take the indented lines of
-/// the output for `defib.yaml`, so these are not indented.
-const NODES_ROLE: [&str; 4] = [
+/// Commands for the role that lets the Kubernetes certificate list worker nodes. Not indented, because scripts copy the
+/// indented output lines into `defib.yaml`.
+const NODES_ROLE_HINT: [&str; 4] = [
     "To let defib see which workers are Ready, allow it to list the nodes:",
     "kubectl create clusterrole defib --verb=list --resource=nodes",
     "kubectl create clusterrolebinding defib --clusterrole=defib --user=defib",
     "",
 ];
 
-const ETCD: Purpose = Purpose {
+const ETCD: CertificateProfile = CertificateProfile {
     name: "etcd",
     group: None,
-    may: "may read and change ALL of etcd, for etcd has no lesser client unless you made roles: guard its key as you guard the cluster",
-    others: &["kubernetes", "front-proxy", "request-header", "talos"],
+    permissions: "may read and change ALL of etcd, for etcd has no lesser client unless you made roles: guard its key as you guard the cluster",
+    other_ca_keywords: &["kubernetes", "front-proxy", "request-header", "talos"],
 };
 
-impl Purpose {
-    /// Whether a CA of this name is probably for something else. People may give a CA any name.
-    fn is_not_for(&self, name: &str) -> bool {
+impl CertificateProfile {
+    /// Returns whether a CA with this name probably belongs to another service. CA names are arbitrary, so this is a
+    /// guess.
+    fn is_likely_wrong_ca(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
-        !name.contains(self.name) && self.others.iter().any(|other| name.contains(other))
+        !name.contains(self.name) && self.other_ca_keywords.iter().any(|keyword| name.contains(keyword))
     }
 }
 
 /// A new certificate with its CA's certificate.
-struct Made {
-    purpose: &'static Purpose,
-    authority: String,
+struct CertificateBundle {
+    profile: &'static CertificateProfile,
+    ca_pem: String,
     issued: IssuedCertificate,
 }
 
-impl Made {
-    /// The files by their names, the key last.
+impl CertificateBundle {
+    /// Returns file names and contents, with the key last.
     fn files(&self) -> [(String, &str); 3] {
-        let name = self.purpose.name;
+        let name = self.profile.name;
         [
-            (format!("{name}-ca.crt"), self.authority.as_str()),
+            (format!("{name}-ca.crt"), self.ca_pem.as_str()),
             (format!("{name}.crt"), &self.issued.certificate),
             (format!("{name}.key"), &self.issued.key),
         ]
     }
 }
 
-pub(super) fn main(typed: &Issue) -> Exit {
-    match issue(typed) {
+pub(super) fn main(args: &IssueArgs) -> CliExit {
+    match issue_certificates(args) {
         Ok(lines) => {
-            lines.iter().for_each(|line| out(line));
-            Exit::Well
+            lines.iter().for_each(|line| print_line(line));
+            CliExit::Success
         }
-        Err(why) => {
-            error_line(&format!("defib: {why}"));
-            Exit::Misuse
+        Err(reason) => {
+            print_error(&format!("defib: {reason}"));
+            CliExit::UsageError
         }
     }
 }
 
-fn issue(typed: &Issue) -> Result<Vec<String>, String> {
+fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
     let pair = |files: &[PathBuf]| match files {
         [certificate, key, ..] => Some((PemSource::File(certificate.clone()), PemSource::File(key.clone()))),
         _ => None,
     };
-    let found = match &typed.from {
+    let cas = match &args.from {
         Some(file) => {
-            authorities::read(file).map_err(|problems| format_error_chain(&CredentialError::from(problems)))?
+            talos_ca::read_cas(file).map_err(|problems| format_error_chain(&CredentialError::from(problems)))?
         }
-        None => authorities::Authorities { kubernetes: pair(&typed.kubernetes), etcd: pair(&typed.etcd) },
+        None => talos_ca::ClusterCas { kubernetes: pair(&args.kubernetes), etcd: pair(&args.etcd) },
     };
     let now = SystemTime::now();
-    let mut made = Vec::new();
-    for (purpose, authority) in [(&KUBERNETES, found.kubernetes), (&ETCD, found.etcd)] {
-        let Some((certificate, key)) = authority else { continue };
-        let said = |error: CaError| format!("no certificate for {}: {}", purpose.name, format_error_chain(&error));
-        let authority = CertificateAuthority::load(certificate, key, now).map_err(said)?;
-        if let Some(name) = authority.name().filter(|name| purpose.is_not_for(name)) {
-            let what = purpose.name;
-            error_line(&format!(
-                "defib: the CA for {what} has the name {name:?}. If it belongs to another part of the cluster, {what} \
+    let mut bundles = Vec::new();
+    for (profile, ca) in [(&KUBERNETES, cas.kubernetes), (&ETCD, cas.etcd)] {
+        let Some((certificate, key)) = ca else { continue };
+        let to_message =
+            |error: CaError| format!("no certificate for {}: {}", profile.name, format_error_chain(&error));
+        let ca = CertificateAuthority::load(certificate, key, now).map_err(to_message)?;
+        if let Some(name) = ca.name().filter(|name| profile.is_likely_wrong_ca(name)) {
+            let service = profile.name;
+            print_error(&format!(
+                "defib: the CA for {service} has the name {name:?}. If it belongs to another part of the cluster, {service} \
                  will refuse the certificate"
             ));
         }
-        let issued = authority.issue("defib", purpose.group, typed.days, now).map_err(said)?;
-        made.push(Made { purpose, authority: authority.certificate_pem(), issued });
+        let issued = ca.issue("defib", profile.group, args.days, now).map_err(to_message)?;
+        bundles.push(CertificateBundle { profile, ca_pem: ca.certificate_pem(), issued });
     }
-    write(typed, &made)?;
-    Ok(told(&typed.out, &made))
+    write_files(args, &bundles)?;
+    Ok(render_summary(&args.out, &bundles))
 }
 
 /// Writes all files. If one of them exists, none is written, unless `--force` is given.
-fn write(typed: &Issue, made: &[Made]) -> Result<(), String> {
+fn write_files(args: &IssueArgs, bundles: &[CertificateBundle]) -> Result<(), String> {
     let files: Vec<(PathBuf, &str)> =
-        made.iter().flat_map(Made::files).map(|(name, text)| (typed.out.join(name), text)).collect();
-    let standing: Vec<String> =
+        bundles.iter().flat_map(CertificateBundle::files).map(|(name, text)| (args.out.join(name), text)).collect();
+    let existing: Vec<String> =
         files.iter().filter(|(file, _)| file.exists()).map(|(file, _)| file.display().to_string()).collect();
-    if !standing.is_empty() && !typed.force {
-        return Err(format!("there already: {}; name another folder with --out, or say --force", standing.join(", ")));
+    if !existing.is_empty() && !args.force {
+        return Err(format!("there already: {}; name another folder with --out, or say --force", existing.join(", ")));
     }
-    private_files::create_dir_all(&typed.out)
-        .map_err(|error| format!("cannot make the folder {}: {error}", typed.out.display()))?;
+    private_files::create_dir_all(&args.out)
+        .map_err(|error| format!("cannot make the folder {}: {error}", args.out.display()))?;
     private_files::write_files(&files).map_err(|(file, error)| format!("cannot write {}: {error}", file.display()))
 }
 
-/// The new files, what each certificate may do, and how to use them.
-fn told(folder: &Path, made: &[Made]) -> Vec<String> {
-    let shown = |name: &str| folder.join(name).display().to_string();
+/// Lists the new files, each certificate's permissions, and the configuration to add.
+fn render_summary(dir: &Path, bundles: &[CertificateBundle]) -> Vec<String> {
+    let display_path = |name: &str| dir.join(name).display().to_string();
     let mut lines = Vec::new();
-    for Made { purpose, issued, .. } in made {
+    for CertificateBundle { profile, issued, .. } in bundles {
         let until = humantime::format_rfc3339_seconds(issued.not_after).to_string();
         let day = until.split('T').next().unwrap_or_default();
-        lines.push(format!("{}: {}; until {day}", shown(&format!("{}.crt", purpose.name)), purpose.may));
+        lines.push(format!("{}: {}; until {day}", display_path(&format!("{}.crt", profile.name)), profile.permissions));
     }
-    if made.iter().any(|one| one.purpose.name == KUBERNETES.name) {
-        lines.extend(NODES_ROLE.map(str::to_owned));
+    if bundles.iter().any(|bundle| bundle.profile.name == KUBERNETES.name) {
+        lines.extend(NODES_ROLE_HINT.map(str::to_owned));
     }
     lines
         .push("The authorities' keys were used once and written nowhere. In defib.yaml, under the cluster:".to_owned());
-    for one in made {
-        let [ca, certificate, key] = one.files().map(|(name, _)| serde_json::Value::from(shown(&name)).to_string());
-        lines.push(format!("    {}: {{ ca: {ca}, certificate: {certificate}, key: {key} }}", one.purpose.name));
+    for bundle in bundles {
+        let [ca, certificate, key] =
+            bundle.files().map(|(name, _)| serde_json::Value::from(display_path(&name)).to_string());
+        lines.push(format!("    {}: {{ ca: {ca}, certificate: {certificate}, key: {key} }}", bundle.profile.name));
     }
     lines
 }

@@ -1,84 +1,84 @@
-//! `defib credentials proxmox`: the commands that create defib's tokens. An operator runs them on a Proxmox host. They
-//! are made from the configuration alone.
+//! `defib credentials proxmox`: prints the commands that create defib's API tokens, for an operator to run on a Proxmox
+//! host. They are derived from the configuration alone.
 //!
-//! A token may do what its role *and* its user's role allow, so both get each role, on the same paths.
+//! A token's privileges are the intersection of its own and its user's, so both get each role on the same paths.
 
-use super::super::{Exit, error_line, out};
+use super::super::{CliExit, print_error, print_line};
 use crate::config::{Config, HypervisorConfig, NodeConfig, ProxmoxTokenConfig, ProxmoxTrust};
 use crate::hypervisor::proxmox::api::{ACT_ROLE, ProxmoxRole, WATCH_ROLE};
 
-/// The user who may do everything in Proxmox, and needs no role.
-const ROOT: &str = "root@pam";
+/// The Proxmox superuser, which needs no role.
+const ROOT_USER: &str = "root@pam";
 
-pub(super) fn main(config: &Config) -> Exit {
+pub(super) fn main(config: &Config) -> CliExit {
     if config.hypervisors.is_empty() {
-        error_line(&format!(
+        print_error(&format!(
             "defib: {} names no hypervisor. Write one under `hypervisors` first: docs/proxmox.md shows how",
             config.file.display()
         ));
-        return Exit::Misuse;
+        return CliExit::UsageError;
     }
-    for (number, hypervisor) in config.hypervisors.iter().enumerate() {
-        (number > 0).then(|| out(""));
+    for (index, hypervisor) in config.hypervisors.iter().enumerate() {
+        (index > 0).then(|| print_line(""));
         let clusters = config.clusters.iter();
         let clusters = clusters.filter(|cluster| cluster.hypervisor.as_ref() == Some(hypervisor));
         let nodes: Vec<&NodeConfig> = clusters.flat_map(|cluster| &cluster.nodes).collect();
-        lines(hypervisor, &nodes).iter().for_each(|line| out(line));
+        render_script(hypervisor, &nodes).iter().for_each(|line| print_line(line));
     }
-    Exit::Well
+    CliExit::Success
 }
 
-fn lines(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &[&NodeConfig]) -> Vec<String> {
+fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &[&NodeConfig]) -> Vec<String> {
     let mut lines = vec![
         format!("# Tokens for {name}. Run this on one host of that Proxmox cluster, as root."),
         String::new(),
         "# defib watches with this token, and cannot change anything with it.".to_owned(),
-        role(WATCH_ROLE),
+        role_command(WATCH_ROLE),
     ];
-    lines.extend(token(&proxmox.read_token));
-    lines.extend(allowed(&proxmox.read_token, WATCH_ROLE, "/"));
+    lines.extend(token_commands(&proxmox.read_token));
+    lines.extend(acl_commands(&proxmox.read_token, WATCH_ROLE, "/"));
     if let Some(act) = &proxmox.write_token {
         lines.push(String::new());
         lines.push(
             "# defib starts, resumes and resets the VMs of your nodes with this token, and raises their CPU share."
                 .to_owned(),
         );
-        lines.push(role(ACT_ROLE));
+        lines.push(role_command(ACT_ROLE));
         // Both may be the same token, or belong to the same user.
-        lines.extend(token(act).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
+        lines.extend(token_commands(act).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
         if nodes.iter().any(|node| node.vm_id.is_none()) {
             lines
                 .push("# Replace each ID_OF_… by the id of that node's VM: `qm list` on its host shows it.".to_owned());
         }
-        let id = |node: &&NodeConfig| node.vm_id.map_or_else(|| format!("ID_OF_{}", node.name), |vm| vm.to_string());
-        lines.extend(nodes.iter().flat_map(|node| allowed(act, ACT_ROLE, &format!("/vms/{}", id(node)))));
+        let vm_id = |node: &&NodeConfig| node.vm_id.map_or_else(|| format!("ID_OF_{}", node.name), |vm| vm.to_string());
+        lines.extend(nodes.iter().flat_map(|node| acl_commands(act, ACT_ROLE, &format!("/vms/{}", vm_id(node)))));
     }
     lines.push(String::new());
-    lines.extend(certificates(&proxmox.trust));
+    lines.extend(trust_instructions(&proxmox.trust));
     lines
 }
 
-fn role(ProxmoxRole { name, privileges }: ProxmoxRole) -> String {
+fn role_command(ProxmoxRole { name, privileges }: ProxmoxRole) -> String {
     format!("pveum role add {name} --privs \"{}\"", privileges.join(" "))
 }
 
-/// Creates a user and its token. Proxmox shows the secret once.
-fn token(ProxmoxTokenConfig { id, secret_file }: &ProxmoxTokenConfig) -> Vec<String> {
+/// Returns the commands that create a user and its token. Proxmox shows the secret once.
+fn token_commands(ProxmoxTokenConfig { id, secret_file }: &ProxmoxTokenConfig) -> Vec<String> {
     let (user, name) = id.split_once('!').unwrap_or((id, ""));
-    let add = (user != ROOT).then(|| format!("pveum user add '{user}'"));
+    let add = (user != ROOT_USER).then(|| format!("pveum user add '{user}'"));
     let secret = format!("# This prints the secret once. Write it into {} on defib's host:", secret_file.display());
     add.into_iter().chain([secret, format!("pveum user token add '{user}' {name} --privsep 1")]).collect()
 }
 
-/// The role for a token and its user.
-fn allowed(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: ProxmoxRole, path: &str) -> Vec<String> {
+/// Returns the commands that grant `role` to a token and its user.
+fn acl_commands(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: ProxmoxRole, path: &str) -> Vec<String> {
     let user = id.split('!').next().unwrap_or(id);
-    let user = (user != ROOT).then(|| format!("pveum acl modify {path} --roles {} --users '{user}'", role.name));
+    let user = (user != ROOT_USER).then(|| format!("pveum acl modify {path} --roles {} --users '{user}'", role.name));
     user.into_iter().chain([format!("pveum acl modify {path} --roles {} --tokens '{id}'", role.name)]).collect()
 }
 
-/// How defib gets the hosts' certificates.
-fn certificates(trust: &ProxmoxTrust) -> Vec<String> {
+/// Returns instructions for obtaining the hosts' certificates.
+fn trust_instructions(trust: &ProxmoxTrust) -> Vec<String> {
     match trust {
         ProxmoxTrust::Ca(file) => vec![
             format!("# `ca-file`: copy /etc/pve/pve-root-ca.pem from here to {} on defib's host.", file.display()),

@@ -1,136 +1,137 @@
-//! Watches a run to its end: a line for each phase and each record.
+//! Follows a run until it finishes, printing a line for each phase and record.
 //!
-//! If the daemon restarts meanwhile, it no longer knows the run. Then the journal shows how the run ended. A step
-//! without a recorded end is unknown, never "not done".
+//! A daemon that restarts meanwhile no longer knows the run, so the result is then read from the journal. A step
+//! without a recorded outcome is unknown, never "not done".
 
 use std::path::Path;
 use std::time::Duration;
 
 use defib_engine::record::RunOutcome;
 
-use super::{End, LOOK_EVERY, Talk};
+use super::{POLL_INTERVAL, RecoverOutcome, RecoverSession};
 use crate::api::{EventRecordJson, OfferedPlanJson};
-use crate::cli::call::CallError;
-use crate::cli::{Exit, Output, sentence};
+use crate::cli::call::DaemonClientError;
+use crate::cli::{CliExit, OutputFormat, print_sentence};
 use crate::journal::{IntentOutcome, JournalReader, RecordBody};
 use crate::report::line;
 use crate::wall_clock;
 
 /// How many of the newest intents are searched for the run.
-const INTENTS_MAX: usize = 200;
+const MAX_INTENTS: usize = 200;
 /// No run takes longer: an action's deadline and its verification take minutes.
-const RUN_WITHIN: Duration = Duration::from_secs(30 * 60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-impl Talk<'_> {
+impl RecoverSession<'_> {
     /// The number of the newest record; 0 if it is unknown.
-    pub(super) async fn revision(&self) -> u64 {
-        let told: Result<Vec<EventRecordJson>, CallError> = self.caller.get("history").await;
-        told.ok().and_then(|told| told.last().map(|last| last.revision)).unwrap_or(0)
+    pub(super) async fn latest_revision(&self) -> u64 {
+        let records: Result<Vec<EventRecordJson>, DaemonClientError> = self.client.get("history").await;
+        records.ok().and_then(|records| records.last().map(|last| last.revision)).unwrap_or(0)
     }
 
     /// Follows a run that this process started until it has ended. Returns the result, and whether the run helped.
-    pub(super) async fn follow(&self, run: &str, mut after: u64, process: &str) -> (End, bool) {
-        let began = tokio::time::Instant::now();
+    pub(super) async fn follow_run(&self, run: &str, mut after: u64, process: &str) -> (RecoverOutcome, bool) {
+        let started = tokio::time::Instant::now();
         let mut phase = String::new();
         loop {
             // The state must be read first: once a run is missing in it, the run's last record is available.
-            let looked = async {
-                let state = self.state().await?;
-                let told: Vec<EventRecordJson> = self.caller.get(&format!("history?after={after}")).await?;
-                Ok::<_, CallError>((state, told))
+            let polled = async {
+                let state = self.fetch_state().await?;
+                let records: Vec<EventRecordJson> = self.client.get(&format!("history?after={after}")).await?;
+                Ok::<_, DaemonClientError>((state, records))
             };
-            let (state, told) = match looked.await {
-                Ok(looked) => looked,
+            let (state, records) = match polled.await {
+                Ok(polled) => polled,
                 Err(error) => {
                     let text = format!("{error}; whether {run} goes on is unknown, `defib status` tells");
-                    return (End::new(Exit::CannotTell, "cannot-tell", text), false);
+                    return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
                 }
             };
             if state.process != process {
-                return (remembered(self.caller.journal(), self.cluster, run), false);
+                return (outcome_from_journal(self.client.journal_dir(), self.cluster, run), false);
             }
-            for record in &told {
+            for record in &records {
                 after = record.revision;
-                if let Some(end) = self.heard(run, record) {
-                    let helped = |ended| matches!(ended, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
-                    return (end, matches!(&record.body, RecordBody::Run(run) if helped(run.outcome())));
+                if let Some(outcome) = self.handle_record(run, record) {
+                    let helped =
+                        |run_end| matches!(run_end, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
+                    return (outcome, matches!(&record.body, RecordBody::Run(run) if helped(run.outcome())));
                 }
             }
-            match state.run.filter(|under_way| under_way.run == run) {
-                Some(under_way) if under_way.phase != phase => {
-                    self.tell(&format!("… {run} {} on {}: {}", under_way.playbook, under_way.node, under_way.phase));
-                    phase = under_way.phase;
+            match state.run.filter(|active| active.run == run) {
+                Some(active) if active.phase != phase => {
+                    self.print_text(&format!("… {run} {} on {}: {}", active.playbook, active.node, active.phase));
+                    phase = active.phase;
                 }
                 Some(_) => {}
-                None => return (self.withdrawn(run).await, false),
+                None => return (self.withdrawn_outcome(run).await, false),
             }
-            if began.elapsed() > RUN_WITHIN {
-                let text = format!("{run} has not ended within {} minutes", RUN_WITHIN.as_secs() / 60);
-                return (End::new(Exit::CannotTell, "cannot-tell", text), false);
+            if started.elapsed() > RUN_TIMEOUT {
+                let text = format!("{run} has not ended within {} minutes", RUN_TIMEOUT.as_secs() / 60);
+                return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    pub(super) fn tell(&self, text: &str) {
-        if self.typed.output == Output::Text {
-            sentence(text);
+    pub(super) fn print_text(&self, text: &str) {
+        if self.args.output == OutputFormat::Text {
+            print_sentence(text);
         }
     }
 
     /// Prints a record of the run. Returns the result if the record is the run's end.
-    fn heard(&self, run: &str, record: &EventRecordJson) -> Option<End> {
+    fn handle_record(&self, run: &str, record: &EventRecordJson) -> Option<RecoverOutcome> {
         if record.cluster != self.cluster || record.body.run() != Some(run) {
             return None;
         }
         if let Some(line) = line::from_body(&record.body) {
-            self.tell(&format!("{} {line}", wall_clock::format_time(record.at_ms)));
+            self.print_text(&format!("{} {line}", wall_clock::format_time(record.at_ms)));
         }
-        let RecordBody::Run(ended) = &record.body else { return None };
-        let text = format!("{run}: {}", ended.text);
-        Some(match ended.outcome() {
-            Some(RunOutcome::InstructionsIssued) => End::new(Exit::Well, "told", text),
-            Some(RunOutcome::Recovered) => End::new(Exit::Well, "recovered", text),
+        let RecordBody::Run(finished) = &record.body else { return None };
+        let text = format!("{run}: {}", finished.text);
+        Some(match finished.outcome() {
+            Some(RunOutcome::InstructionsIssued) => RecoverOutcome::new(CliExit::Success, "told", text),
+            Some(RunOutcome::Recovered) => RecoverOutcome::new(CliExit::Success, "recovered", text),
             Some(RunOutcome::PartiallyRecovered) => {
-                End::new(Exit::Unhealthy, "not-recovered", format!("{text}. It helped, but not enough"))
+                RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}. It helped, but not enough"))
             }
-            Some(RunOutcome::Withdrawn) => End::new(Exit::Held, "held", text),
-            Some(RunOutcome::Refused) => End::new(Exit::Held, "refused", text),
+            Some(RunOutcome::Withdrawn) => RecoverOutcome::new(CliExit::Blocked, "held", text),
+            Some(RunOutcome::Refused) => RecoverOutcome::new(CliExit::Blocked, "refused", text),
             Some(RunOutcome::Interrupted) => {
                 let text = format!("{text}; `defib status` tells whether that is repaired, or how to do it by hand");
-                End::new(Exit::CannotTell, "cannot-tell", text)
+                RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
             }
             Some(RunOutcome::Failed | RunOutcome::Recurred) | None => {
-                End::new(Exit::Unhealthy, "not-recovered", format!("{text}; a person is needed"))
+                RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}; a person is needed"))
             }
         })
     }
 
     /// The run disappeared without a record: a check failed on fresh probes, so nothing was done.
-    async fn withdrawn(&self, run: &str) -> End {
-        let why = match self.look().await {
-            Ok(found) => found.plans.iter().find(|plan| !plan.would_run).map(why),
+    async fn withdrawn_outcome(&self, run: &str) -> RecoverOutcome {
+        let reason = match self.fetch_options().await {
+            Ok(options) => options.plans.iter().find(|plan| !plan.would_run).map(describe_blockers),
             Err(_) => None,
         };
-        let why = why.unwrap_or_else(|| "a check no longer passed on fresh probes".to_owned());
-        End::new(Exit::Held, "held", format!("{run} was not begun: {why}; nothing was done"))
+        let reason = reason.unwrap_or_else(|| "a check no longer passed on fresh probes".to_owned());
+        RecoverOutcome::new(CliExit::Blocked, "held", format!("{run} was not begun: {reason}; nothing was done"))
     }
 }
 
-/// What the journal says about a run after its daemon has ended.
-fn remembered(journal: &Path, cluster: &str, run: &str) -> End {
-    let cannot_tell = |text: String| End::new(Exit::CannotTell, "cannot-tell", text);
-    let intents = match JournalReader::open(journal).and_then(|reader| reader.intents(INTENTS_MAX)) {
+/// Reads a run's outcome from the journal after its daemon has exited.
+fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutcome {
+    let unknown = |text: String| RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text);
+    let intents = match JournalReader::open(journal).and_then(|reader| reader.intents(MAX_INTENTS)) {
         Ok(intents) => intents.rows,
-        Err(error) => return cannot_tell(format!("defib started again, and what became of {run} is unknown: {error}")),
+        Err(error) => return unknown(format!("defib started again, and what became of {run} is unknown: {error}")),
     };
-    let ours: Vec<_> = intents.iter().filter(|intent| intent.cluster == cluster && intent.run == run).collect();
-    let Some(intent) = ours.first() else {
+    let run_intents: Vec<_> = intents.iter().filter(|intent| intent.cluster == cluster && intent.run == run).collect();
+    let Some(intent) = run_intents.first() else {
         let text = format!("defib started again before {run} had reserved anything; nothing was done");
-        return End::new(Exit::Held, "held", text);
+        return RecoverOutcome::new(CliExit::Blocked, "held", text);
     };
     let (action, node) = (&intent.action, &intent.node);
-    cannot_tell(match intent.outcome {
+    unknown(match intent.outcome {
         Some(IntentOutcome::Done) => {
             format!("defib started again: {run} did {action} on {node}; whether it helped, `defib status` tells")
         }
@@ -145,9 +146,9 @@ fn remembered(journal: &Path, cluster: &str, run: &str) -> End {
     })
 }
 
-fn why(plan: &OfferedPlanJson) -> String {
-    let holds: Vec<_> = plan.blockers.iter().map(|hold| format!("{}: {}", hold.check, hold.text)).collect();
-    holds.join("; ")
+fn describe_blockers(plan: &OfferedPlanJson) -> String {
+    let blockers: Vec<_> = plan.blockers.iter().map(|blocker| format!("{}: {}", blocker.check, blocker.text)).collect();
+    blockers.join("; ")
 }
 
 #[cfg(test)]
@@ -157,16 +158,16 @@ mod tests {
     use super::*;
     use crate::journal::{IntentRow, Journal, OutcomeRow, WriteBatch};
 
-    fn write(journal: &Journal, batch: WriteBatch) {
+    fn append_and_wait(journal: &Journal, batch: WriteBatch) {
         let (done, written) = std::sync::mpsc::channel();
         journal.append(batch, move |result| done.send(result).unwrap());
         written.recv().unwrap().unwrap();
     }
 
     #[test]
-    fn what_became_of_a_run_is_never_undone_by_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let journal = Journal::open_simulated(folder.path(), UnixMs(1)).unwrap().journal;
+    fn run_outcome_survives_daemon_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Journal::open_simulated(dir.path(), UnixMs(1)).unwrap().journal;
         let intent = IntentRow {
             step: "prod/R-7/2".to_owned(),
             run: "R-7".to_owned(),
@@ -175,21 +176,21 @@ mod tests {
             node: "cp1".to_owned(),
             ..IntentRow::default()
         };
-        write(&journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });
-        let told = |run: &str| {
-            let end = remembered(folder.path(), "prod", run);
-            (end.exit, end.result, end.text)
+        append_and_wait(&journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });
+        let outcome_of = |run: &str| {
+            let outcome = outcome_from_journal(dir.path(), "prod", run);
+            (outcome.exit, outcome.result, outcome.text)
         };
-        let (exit, result, text) = told("R-7");
-        assert_eq!((exit, result), (Exit::CannotTell, "cannot-tell"));
+        let (exit, result, text) = outcome_of("R-7");
+        assert_eq!((exit, result), (CliExit::Unknown, "cannot-tell"));
         assert!(text.contains("whether restart-service kubelet on cp1 was done is unknown"), "{text}");
-        let (exit, result, text) = told("R-8");
-        assert_eq!((exit, result), (Exit::Held, "held"), "{text}");
+        let (exit, result, text) = outcome_of("R-8");
+        assert_eq!((exit, result), (CliExit::Blocked, "held"), "{text}");
         let (outcome, detail) = (IntentOutcome::Done, String::new());
         let ended = OutcomeRow { step: "prod/R-7/2".to_owned(), outcome, detail, ended_at_ms: 2 };
-        write(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
-        let (exit, _, text) = told("R-7");
-        assert_eq!(exit, Exit::CannotTell);
+        append_and_wait(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
+        let (exit, _, text) = outcome_of("R-7");
+        assert_eq!(exit, CliExit::Unknown);
         assert!(text.contains("did restart-service kubelet on cp1"), "{text}");
     }
 }

@@ -5,41 +5,45 @@ use std::io::Write;
 use defib_engine::action::ActionClass;
 use defib_engine::blocker::{BUDGET_GUARD, WHEN_CONDITION};
 
-use super::End;
+use super::RecoverOutcome;
 use crate::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, OfferedPlanJson, UnblockCategory, blocker_counts, distinct_blockers,
     is_inapplicable,
 };
-use crate::cli::Exit;
+use crate::cli::CliExit;
 use crate::report::blocked::lines_by_blocker;
 use crate::report::line;
 use crate::wall_clock;
 
-/// What else a person must know about the daemon: why it does not act, and which proposals wait for an approval.
-pub(crate) fn notices(state: &ClusterStateJson) -> Vec<String> {
-    let only = state.without_journal.iter().chain(&state.observe_only_reason);
-    let mut lines: Vec<String> = only.map(|why| format!("  observing only: {why}")).collect();
-    // In a cluster that was never judged, the state of the journal is unknown, too.
+/// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
+pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
+    let observe_reasons = state.without_journal.iter().chain(&state.observe_only_reason);
+    let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
+    // If the cluster was never evaluated, the journal's state is unknown too.
     if state.is_evaluated() && !state.journal_writable && state.without_journal.is_none() {
         lines.push("  ! the journal does not answer: nothing is begun until it does".to_owned());
     }
-    // An outage would hide it, and that is when people need the net.
-    let broken = state.findings.iter().filter(|one| one.key.finding == defib_engine::diagnosis::SAFETY_NET_BROKEN);
-    lines.extend(broken.map(|one| format!("  ! {}", one.text)));
+    // An outage would hide this finding, and that is when the safety net is needed.
+    let broken =
+        state.findings.iter().filter(|finding| finding.key.finding == defib_engine::diagnosis::SAFETY_NET_BROKEN);
+    lines.extend(broken.map(|finding| format!("  ! {}", finding.text)));
     if let Some(harm) = &state.harm {
         let (run, playbook, node) = (&harm.run, &harm.playbook, &harm.node);
         lines.push(format!("  ! DEFIB HAS STOPPED ACTING here. After {run} ({playbook} on {node}): {}", harm.text));
     }
     for pause in &state.pauses {
         let until = pause.until_ms.map_or_else(|| "its file is gone".to_owned(), wall_clock::format_date_time);
-        let way_out = if pause.kind == "command" { ". `defib resume` ends it" } else { "" };
-        lines.push(format!("  PAUSED  by {} until {until}: {}{way_out}", pause.requested_by, pause.reason));
+        let hint = if pause.kind == "command" { ". `defib resume` ends it" } else { "" };
+        lines.push(format!("  PAUSED  by {} until {until}: {}{hint}", pause.requested_by, pause.reason));
     }
-    if let Some(one) = &state.proposal {
-        let until = wall_clock::format_date_time(one.until_ms);
-        lines.push(format!("  PROPOSED  {} on {} until {until}: `{}`", one.playbook, one.node, one.approve_command));
-        if state.decisions.iter().any(|plan| plan.playbook == one.playbook && plan.unproven) {
-            lines.push(UNPROVEN.to_owned());
+    if let Some(proposal) = &state.proposal {
+        let until = wall_clock::format_date_time(proposal.until_ms);
+        lines.push(format!(
+            "  PROPOSED  {} on {} until {until}: `{}`",
+            proposal.playbook, proposal.node, proposal.approve_command
+        ));
+        if state.decisions.iter().any(|plan| plan.playbook == proposal.playbook && plan.unproven) {
+            lines.push(UNPROVEN_WARNING.to_owned());
         }
     }
     // While the first line says that the VIP fails, no other line may say that it works.
@@ -51,7 +55,7 @@ pub(crate) fn notices(state: &ClusterStateJson) -> Vec<String> {
             .map_or(String::new(), |since| format!(", since {}", wall_clock::format_time(since)));
         lines.push(match state.route.describe_access() {
             _ if state.vip_holder.is_some() => "  route   the VIP works again".to_owned(),
-            Some(way) => format!("  route   the API works at {way}, and not at the VIP{since}"),
+            Some(address) => format!("  route   the API works at {address}, and not at the VIP{since}"),
             None => format!("  route   no API server is ready{since}"),
         });
     }
@@ -59,25 +63,25 @@ pub(crate) fn notices(state: &ClusterStateJson) -> Vec<String> {
 }
 
 /// The warning for a playbook that was never tested on real components.
-pub(crate) const UNPROVEN: &str =
+pub(crate) const UNPROVEN_WARNING: &str =
     "    ! UNPROVEN: tested only in simulation, never on a real etcd, kubelet and API server";
 
-/// A plan with every check.
-pub(crate) fn lines(plan: &OfferedPlanJson) -> Vec<String> {
-    let called = plan.trigger.as_ref().map_or_else(
+/// Renders a plan with every check.
+pub(crate) fn render_plan(plan: &OfferedPlanJson) -> Vec<String> {
+    let trigger = plan.trigger.as_ref().map_or_else(
         || "no open finding calls for it".to_owned(),
-        |finding| format!("called for by {}", name(finding)),
+        |finding| format!("called for by {}", finding_label(finding)),
     );
-    let word = if plan.would_run { "PLAN" } else { "BLOCKED" };
-    let mut lines = vec![format!("{word}  {} on {}, {called} ({})", plan.playbook, plan.node, plan.class)];
+    let label = if plan.would_run { "PLAN" } else { "BLOCKED" };
+    let mut lines = vec![format!("{label}  {} on {}, {trigger} ({})", plan.playbook, plan.node, plan.class)];
     if plan.unproven {
-        lines.push(UNPROVEN.to_owned());
+        lines.push(UNPROVEN_WARNING.to_owned());
     }
-    for (number, step) in plan.steps.iter().enumerate() {
-        lines.push(format!("    {}. {step}", number + 1));
+    for (index, step) in plan.steps.iter().enumerate() {
+        lines.push(format!("    {}. {step}", index + 1));
     }
-    for hold in &plan.blockers {
-        lines.push(format!("    ✗ {}: {}; {}", hold.check, hold.text, hold.unblock_text));
+    for blocker in &plan.blockers {
+        lines.push(format!("    ✗ {}: {}; {}", blocker.check, blocker.text, blocker.unblock_text));
     }
     for passed in &plan.passed {
         lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
@@ -87,82 +91,87 @@ pub(crate) fn lines(plan: &OfferedPlanJson) -> Vec<String> {
     lines
 }
 
-/// The plans that a command asks for.
-pub(crate) struct Wanted<'a> {
+/// Selects the plans that a command's arguments name.
+pub(crate) struct PlanFilter<'a> {
     pub(crate) playbook: Option<&'a str>,
     pub(crate) node: Option<&'a str>,
     /// Include plans that no open finding calls for.
     pub(crate) all: bool,
 }
 
-impl Wanted<'_> {
+impl PlanFilter<'_> {
     /// The plans to show in full, and the other plans that match. With a named playbook or node, all matching plans are
     /// shown in full. With `all`, or without a name, only those that an open finding calls for are.
     pub(crate) fn split(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
-        let named = !self.all && (self.playbook.is_some() || self.node.is_some());
-        let mine = |plan: &OfferedPlanJson| {
+        let has_filter = !self.all && (self.playbook.is_some() || self.node.is_some());
+        let matches = |plan: &OfferedPlanJson| {
             self.playbook.is_none_or(|name| plan.playbook == name) && self.node.is_none_or(|name| plan.node == name)
         };
-        plans.into_iter().filter(mine).partition(|plan| named || plan.trigger.is_some())
+        plans.into_iter().filter(matches).partition(|plan| has_filter || plan.trigger.is_some())
     }
 }
 
-/// Every plan in one line, in the daemon's order: whether it would run, or its first block.
-pub(crate) fn every<'a>(plans: impl Iterator<Item = &'a OfferedPlanJson>) -> Vec<String> {
+/// Renders one line per plan, in the daemon's order: whether it would run, or its first blocker.
+pub(crate) fn render_all_plans<'a>(plans: impl Iterator<Item = &'a OfferedPlanJson>) -> Vec<String> {
     let mut lines = vec!["Every playbook on every node, if a person asks:".to_owned()];
     let mut heading = "";
     for plan in plans {
-        let own = match (plan.would_run, &plan.trigger) {
+        let group = match (plan.would_run, &plan.trigger) {
             (true, _) => "would run",
             (false, Some(_)) => "called for, and blocked",
             (false, None) => "no open finding calls for it",
         };
-        if heading != own {
-            lines.push(format!("    {own}:"));
-            heading = own;
+        if heading != group {
+            lines.push(format!("    {group}:"));
+            heading = group;
         }
         let more = match plan.blockers.len() {
             0 | 1 => String::new(),
-            holds => format!(" (and {} more)", holds - 1),
+            count => format!(" (and {} more)", count - 1),
         };
-        let hold =
-            plan.blockers.first().map(|hold| format!(": {}: {}{more}", hold.check, hold.text)).unwrap_or_default();
-        lines.push(format!("        {} on {}{hold}", plan.playbook, plan.node));
+        let blocker = plan
+            .blockers
+            .first()
+            .map(|blocker| format!(": {}: {}{more}", blocker.check, blocker.text))
+            .unwrap_or_default();
+        lines.push(format!("        {} on {}{blocker}", plan.playbook, plan.node));
     }
     lines
 }
 
-/// What blocks the plans that an open finding calls for, the nearest first. Playbooks that change nothing are left out,
-/// because they repair nothing.
-pub(crate) fn held(plans: &[OfferedPlanJson]) -> Vec<String> {
-    let mut expected: Vec<&OfferedPlanJson> = plans.iter().filter(|plan| !plan.would_run && counts(plan)).collect();
-    expected.sort_by_key(|plan| blocker_counts(&plan.blockers));
-    let held = expected.iter().map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
-    let lines = lines_by_blocker(held).into_iter().map(|text| format!("  {text}"));
-    let heading = (!expected.is_empty()).then(|| "BLOCKED (--playbook NAME shows every check)".to_owned());
+/// Renders the blockers of the plans that an open finding calls for, closest to running first. Omits read-only
+/// playbooks, because they repair nothing.
+pub(crate) fn render_blocked(plans: &[OfferedPlanJson]) -> Vec<String> {
+    let mut relevant: Vec<&OfferedPlanJson> =
+        plans.iter().filter(|plan| !plan.would_run && is_relevant(plan)).collect();
+    relevant.sort_by_key(|plan| blocker_counts(&plan.blockers));
+    let blocked_plans =
+        relevant.iter().map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+    let lines = lines_by_blocker(blocked_plans).into_iter().map(|text| format!("  {text}"));
+    let heading = (!relevant.is_empty()).then(|| "BLOCKED (--playbook NAME shows every check)".to_owned());
     heading.into_iter().chain(lines).collect()
 }
 
-/// Whether it would change something here if nothing blocked it.
-pub(crate) fn counts(plan: &OfferedPlanJson) -> bool {
+/// Returns whether the plan would change something here if it were not blocked.
+pub(crate) fn is_relevant(plan: &OfferedPlanJson) -> bool {
     !is_inapplicable(&plan.blockers) && plan.class != ActionClass::Harmless.name()
 }
 
 /// The line that says how many plans are hidden, and that `--all` shows them.
-pub(crate) fn left_out(plans: usize) -> Option<String> {
-    match plans {
+pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
+    match count {
         0 => None,
         1 => Some("1 other playbook is hidden: --all shows it".to_owned()),
-        _ => Some(format!("{plans} other playbooks and nodes are hidden: --all shows them")),
+        _ => Some(format!("{count} other playbooks and nodes are hidden: --all shows them")),
     }
 }
 
-fn name(named: &FindingKeyJson) -> String {
-    line::finding_label(&named.finding, &named.scope)
+fn finding_label(key: &FindingKeyJson) -> String {
+    line::finding_label(&key.finding, &key.scope)
 }
 
 /// The result if no plan can run: nothing is wrong, or everything is blocked.
-pub(super) fn nothing(state: &ClusterStateJson, plans: &[OfferedPlanJson]) -> End {
+pub(super) fn no_plan_outcome(state: &ClusterStateJson, plans: &[OfferedPlanJson]) -> RecoverOutcome {
     match (plans, state.headline.state) {
         ([], HealthLevel::Healthy | HealthLevel::Risk) => {
             let text = match &state.run {
@@ -172,63 +181,71 @@ pub(super) fn nothing(state: &ClusterStateJson, plans: &[OfferedPlanJson]) -> En
                 }
                 None => "nothing is wrong".to_owned(),
             };
-            End::new(Exit::Well, "nothing-to-do", text)
+            RecoverOutcome::new(CliExit::Success, "nothing-to-do", text)
         }
         ([], HealthLevel::Unknown) => {
             let text = format!("{} conditions are unknown; nothing was done", state.unknown.len());
-            End::new(Exit::CannotTell, "cannot-tell", text)
+            RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
         }
-        ([], HealthLevel::Degraded | HealthLevel::Outage) => {
-            End::new(Exit::Held, "held", "no playbook answers what is wrong, so an operator must act; nothing was done")
-        }
+        ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::new(
+            CliExit::Blocked,
+            "held",
+            "no playbook answers what is wrong, so an operator must act; nothing was done",
+        ),
         // The operator named these plans, but no open finding calls for them.
         (plans, HealthLevel::Healthy | HealthLevel::Risk) if plans.iter().all(|plan| plan.trigger.is_none()) => {
-            End::new(Exit::Well, "nothing-to-do", "nothing is wrong that it would answer")
+            RecoverOutcome::new(CliExit::Success, "nothing-to-do", "nothing is wrong that it would answer")
         }
-        (plans, _) => End::new(Exit::Held, "held", blocked(plans)),
+        (plans, _) => RecoverOutcome::new(CliExit::Blocked, "held", blocked_message(plans)),
     }
 }
 
-/// The nearest of these plans, what blocks it, and the option that ignores the block.
-fn blocked(plans: &[OfferedPlanJson]) -> String {
-    let nearest = plans.iter().min_by_key(|plan| (!counts(plan), blocker_counts(&plan.blockers)));
-    let Some((plan, holds)) = nearest.map(|plan| (plan, distinct_blockers(&plan.blockers))) else {
+/// Describes the plan that is closest to running, its blocker, and the option that overrides the blocker.
+fn blocked_message(plans: &[OfferedPlanJson]) -> String {
+    let nearest = plans.iter().min_by_key(|plan| (!is_relevant(plan), blocker_counts(&plan.blockers)));
+    let Some((plan, blocking)) = nearest.map(|plan| (plan, distinct_blockers(&plan.blockers))) else {
         return "nothing was done".to_owned();
     };
-    let why = holds.first().map_or("", |hold| hold.text.as_str());
-    let only = |check: &str| holds.iter().all(|hold| hold.check == check && hold.unblocked_by == UnblockCategory::Time);
-    let way_out = match (only(WHEN_CONDITION), only(BUDGET_GUARD)) {
+    let reason = blocking.first().map_or("", |blocker| blocker.text.as_str());
+    let blocked_only_by = |check: &str| {
+        blocking.iter().all(|blocker| blocker.check == check && blocker.unblocked_by == UnblockCategory::Time)
+    };
+    let hint = match (blocked_only_by(WHEN_CONDITION), blocked_only_by(BUDGET_GUARD)) {
         (true, _) => ". To run it now, add --waive-for",
         (_, true) => ". To run it past its limits, add --pass-limits",
         _ => "",
     };
-    format!("nothing was done. The nearest playbook, {} on {}, is blocked: {why}{way_out}", plan.playbook, plan.node)
+    format!("nothing was done. The nearest playbook, {} on {}, is blocked: {reason}{hint}", plan.playbook, plan.node)
 }
 
-/// What the command waits for. The text has no countdown, so that it does not change every second.
-pub(super) fn waiting_for(plans: &[OfferedPlanJson], judged: bool) -> String {
-    let soon = plans.iter().find(|plan| plan.blockers.iter().all(|hold| super::may_lift(hold.unblocked_by, false)));
-    soon.or(plans.first()).filter(|_| judged).map_or_else(|| "asking every node, over every path".to_owned(), awaited)
+/// Returns the progress message. It has no countdown, so that it does not change every second.
+pub(super) fn progress_message(plans: &[OfferedPlanJson], evaluated: bool) -> String {
+    let next = plans
+        .iter()
+        .find(|plan| plan.blockers.iter().all(|blocker| super::is_worth_waiting_for(blocker.unblocked_by, false)));
+    next.or(plans.first())
+        .filter(|_| evaluated)
+        .map_or_else(|| "asking every node, over every path".to_owned(), waiting_message)
 }
 
-pub(super) fn awaited(plan: &OfferedPlanJson) -> String {
+pub(super) fn waiting_message(plan: &OfferedPlanJson) -> String {
     format!("waiting until {} may run on {}; Ctrl-C ends this", plan.playbook, plan.node)
 }
 
-/// Asks on the terminal. Input from before the question is discarded, and unreadable input counts as no answer. A
-/// thread waits for the answer, so that everything else goes on. It ends with the program.
-pub(super) async fn ask(question: &str) -> String {
+/// Prompts on the terminal. Discards earlier input, and treats unreadable input as no answer. Reads on a detached
+/// thread, so that other tasks continue.
+pub(super) async fn prompt_operator(question: &str) -> String {
     let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
     let _ = write!(std::io::stderr(), "{}", crate::sanitize::escape_invisible(question))
         .and_then(|()| std::io::stderr().flush());
-    let (heard, answer) = tokio::sync::oneshot::channel();
-    let waiting = std::thread::Builder::new().name("question".to_owned()).spawn(move || {
+    let (answer_tx, answer_rx) = tokio::sync::oneshot::channel();
+    let reader = std::thread::Builder::new().name("question".to_owned()).spawn(move || {
         let mut answer = String::new();
         let _ = std::io::stdin().read_line(&mut answer);
-        let _ = heard.send(answer);
+        let _ = answer_tx.send(answer);
     });
-    match waiting {
-        Ok(_) => answer.await.unwrap_or_default(),
+    match reader {
+        Ok(_) => answer_rx.await.unwrap_or_default(),
         Err(_) => String::new(),
     }
 }
@@ -240,17 +257,19 @@ mod tests {
     use defib_engine::status::ClusterStatus;
 
     #[test]
-    fn a_journal_that_does_not_answer_is_told_wherever_it_was_asked() {
-        let told = |status: Option<&ClusterStatus>| {
+    fn reports_unresponsive_journal_only_after_evaluation() {
+        let has_notice = |status: Option<&ClusterStatus>| {
             let frame = StateContext {
                 cluster: WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() },
                 mode: defib_engine::settings::OperatingMode::Act,
                 ..StateContext::default()
             };
-            notices(&build_cluster_state(frame, status)).iter().any(|line| line.contains("the journal does not answer"))
+            daemon_notices(&build_cluster_state(frame, status))
+                .iter()
+                .any(|line| line.contains("the journal does not answer"))
         };
-        assert!(told(Some(&ClusterStatus::default())));
-        assert!(!told(Some(&ClusterStatus { journal_available: true, ..ClusterStatus::default() })));
-        assert!(!told(None), "nothing was asked of it yet");
+        assert!(has_notice(Some(&ClusterStatus::default())));
+        assert!(!has_notice(Some(&ClusterStatus { journal_available: true, ..ClusterStatus::default() })));
+        assert!(!has_notice(None), "nothing was asked of it yet");
     }
 }

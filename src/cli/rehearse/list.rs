@@ -1,5 +1,5 @@
-//! `defib rehearse --list`: the stories, by what people who use the cluster would notice without defib. The model plays
-//! each story to find that out.
+//! `defib rehearse --list`: lists the stories by their impact on cluster users without defib. Each story is simulated
+//! to determine that impact.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use defib_model::scenario::{self, Scenario};
 use serde::Serialize;
 use serde_json::json;
 
-use super::verdict::outages;
-use crate::cli::{Exit, Output, out, out_json, show};
+use super::verdict::outage_durations;
+use crate::cli::{CliExit, OutputFormat, print_json, print_line, print_styled};
 use crate::daemon::rehearsal;
 use crate::report::{COLUMNS, wrap};
 
-/// A shorter outage is over before anybody has looked.
-const NOTICED: Duration = Duration::from_secs(45);
-/// So many outages are a pattern.
-const AGAIN_AND_AGAIN: usize = 3;
+/// A shorter outage is over before anybody investigates.
+const MIN_NOTICEABLE_OUTAGE: Duration = Duration::from_secs(45);
+const MIN_FLAPPING_OUTAGES: usize = 3;
 /// The model counts an API server as working while it has these faults.
-const REFUSES: [FaultKind; 3] = [FaultKind::ApiserverExpired, FaultKind::ApiserverOverloaded, FaultKind::RefuseWrites];
+const REJECTING_FAULTS: [FaultKind; 3] =
+    [FaultKind::ApiserverExpired, FaultKind::ApiserverOverloaded, FaultKind::RefuseWrites];
 /// The node of a single fault, unless the list names another.
-const USUAL: &str = "cp1";
+const DEFAULT_FAULT_NODE: &str = "cp1";
 
-/// What a story looks like to people.
+/// A story's impact on the users of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Looks {
+enum UserImpact {
     Down,
     Flapping,
     Refused,
@@ -34,65 +34,72 @@ enum Looks {
     Unnoticed,
 }
 
-impl Looks {
-    fn of(story: &Scenario) -> Looks {
-        let (turns, ended) = rehearsal::alone(story, 1);
-        let outages: Vec<Duration> = outages(&turns, ended).collect();
-        let all: Duration = outages.iter().sum();
+impl UserImpact {
+    fn from_story(story: &Scenario) -> UserImpact {
+        let (transitions, ended) = rehearsal::simulate_baseline(story, 1);
+        let outages: Vec<Duration> = outage_durations(&transitions, ended).collect();
+        let total: Duration = outages.iter().sum();
         match outages.iter().max() {
-            None if story.events.iter().flat_map(|cue| &cue.faults).any(|one| REFUSES.contains(&one.kind)) => {
-                Looks::Refused
+            None if story
+                .events
+                .iter()
+                .flat_map(|cue| &cue.faults)
+                .any(|fault| REJECTING_FAULTS.contains(&fault.kind)) =>
+            {
+                UserImpact::Refused
             }
-            None => Looks::Unnoticed,
-            Some(longest) if outages.len() >= AGAIN_AND_AGAIN && *longest < all / 2 => Looks::Flapping,
-            Some(longest) if *longest >= NOTICED => Looks::Down,
-            Some(_) => Looks::Brief,
+            None => UserImpact::Unnoticed,
+            Some(longest) if outages.len() >= MIN_FLAPPING_OUTAGES && *longest < total / 2 => UserImpact::Flapping,
+            Some(longest) if *longest >= MIN_NOTICEABLE_OUTAGE => UserImpact::Down,
+            Some(_) => UserImpact::Brief,
         }
     }
 
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
-            Looks::Down => "the API fails for minutes",
-            Looks::Flapping => "the API fails again and again",
-            Looks::Refused => "the API answers, but requests are refused",
-            Looks::Brief => "the API fails for some seconds",
-            Looks::Unnoticed => "the API works all the time",
+            UserImpact::Down => "the API fails for minutes",
+            UserImpact::Flapping => "the API fails again and again",
+            UserImpact::Refused => "the API answers, but requests are refused",
+            UserImpact::Brief => "the API fails for some seconds",
+            UserImpact::Unnoticed => "the API works all the time",
         }
     }
 }
 
-pub(super) fn main(output: Output) -> Exit {
-    let mut stories: Vec<(Looks, Scenario)> =
-        scenario::all().into_iter().map(|story| (Looks::of(&story), story)).collect();
-    stories.sort_by_key(|(looks, _)| *looks);
-    if output == Output::Json {
-        let row = |(looks, story): &(Looks, Scenario)| json!({"story": story.name, "about": story.description, "looks": looks});
+pub(super) fn main(output: OutputFormat) -> CliExit {
+    let mut stories: Vec<(UserImpact, Scenario)> =
+        scenario::all().into_iter().map(|story| (UserImpact::from_story(&story), story)).collect();
+    stories.sort_by_key(|(impact, _)| *impact);
+    if output == OutputFormat::Json {
+        let row = |(impact, story): &(UserImpact, Scenario)| json!({"story": story.name, "about": story.description, "looks": impact});
         let rows: Vec<_> = stories.iter().map(row).collect();
-        return out_json(&json!({"version": crate::api::API_VERSION, "model": true, "stories": rows}));
+        return print_json(&json!({"version": crate::api::API_VERSION, "model": true, "stories": rows}));
     }
-    out(crate::api::SIMULATION_NOTICE);
+    print_line(crate::api::SIMULATION_NOTICE);
     // A program that reads the list gets one line for each story.
     if !std::io::stdout().is_terminal() {
-        stories
-            .iter()
-            .for_each(|(looks, story)| out(&format!("{:<23} {}: {}", story.name, looks.words(), about(story))));
-        return Exit::Well;
+        stories.iter().for_each(|(impact, story)| {
+            print_line(&format!("{:<23} {}: {}", story.name, impact.description(), describe_story(story)))
+        });
+        return CliExit::Success;
     }
-    out("Sorted by what people notice without defib. A single fault hits cp1, which holds");
-    out("the VIP and leads etcd. To play one: defib rehearse NAME");
-    for group in stories.chunk_by(|(one, _), (next, _)| one == next) {
-        group.iter().take(1).for_each(|(looks, _)| show(&format!("\nPEOPLE SEE: {}", looks.words())));
+    print_line("Sorted by what people notice without defib. A single fault hits cp1, which holds");
+    print_line("the VIP and leads etcd. To play one: defib rehearse NAME");
+    for group in stories.chunk_by(|(previous, _), (next, _)| previous == next) {
+        group.iter().take(1).for_each(|(impact, _)| print_styled(&format!("\nPEOPLE SEE: {}", impact.description())));
         for (_, story) in group {
-            wrap(&format!("  {:<23} {}", story.name, about(story)), 26, COLUMNS).iter().for_each(|line| out(line));
+            wrap(&format!("  {:<23} {}", story.name, describe_story(story)), 26, COLUMNS)
+                .iter()
+                .for_each(|line| print_line(line));
         }
     }
-    Exit::Well
+    CliExit::Success
 }
 
-/// What the story is about, without the node where that is the usual one.
-fn about(story: &Scenario) -> String {
+/// Describes a story. Omits the node if it is the default one.
+fn describe_story(story: &Scenario) -> String {
     let faults = story.events.first().map_or(&[][..], |cue| &cue.faults);
-    if !faults.first().is_some_and(|first| first.kind.name() == story.name && first.node == USUAL) {
+    if !faults.first().is_some_and(|first| first.kind.name() == story.name && first.node == DEFAULT_FAULT_NODE) {
         return story.description.clone();
     }
     faults.iter().map(|fault| fault.kind.description()).collect::<Vec<_>>().join(", and ")

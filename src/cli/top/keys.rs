@@ -1,42 +1,41 @@
-//! The keys of the screen, from the bytes that a terminal sends.
+//! Parses terminal input bytes into key actions.
 
 use std::io::{ErrorKind, Read};
 
 use tokio::sync::mpsc;
 
-use super::screen::View;
+use super::screen::TopView;
 
-/// What a key means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Key {
+pub(super) enum KeyAction {
     Quit,
     Suspend,
     Redraw,
-    Show(View),
+    ShowView(TopView),
     NextView,
-    /// So many lines down; up if negative.
+    /// Scrolls down by this many lines, or up if negative.
     Scroll(isize),
-    /// So many clusters further.
-    Cluster(isize),
+    /// Moves the cluster selection by this offset.
+    SwitchCluster(isize),
 }
 
 /// Half a small screen.
-const PAGE: isize = 10;
+const PAGE_LINES: isize = 10;
 
-/// The keys as they are pressed. They end when the terminal is gone.
-pub(super) fn pressed() -> mpsc::Receiver<Key> {
-    let (tell, keys) = mpsc::channel(16);
+/// Reads keys on a thread. The channel closes when the terminal does.
+pub(super) fn spawn_key_reader() -> mpsc::Receiver<KeyAction> {
+    let (key_tx, keys) = mpsc::channel(16);
     std::thread::spawn(move || {
         let mut bytes = [0; 1024];
         loop {
-            let many = match std::io::stdin().read(&mut bytes) {
+            let count = match std::io::stdin().read(&mut bytes) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Ok(0) | Err(_) => return,
-                Ok(many) => many,
+                Ok(count) => count,
             };
-            for key in read(&bytes[..many]) {
-                // What is typed after the end belongs to the shell.
-                if tell.blocking_send(key).is_err() || key == Key::Quit {
+            for key in parse_keys(&bytes[..count]) {
+                // Input after quitting belongs to the shell.
+                if key_tx.blocking_send(key).is_err() || key == KeyAction::Quit {
                     return;
                 }
             }
@@ -45,43 +44,43 @@ pub(super) fn pressed() -> mpsc::Receiver<Key> {
     keys
 }
 
-/// The keys in these bytes. Others are left out.
-pub(super) fn read(mut bytes: &[u8]) -> Vec<Key> {
+/// Parses input bytes, ignoring unbound keys.
+pub(super) fn parse_keys(mut bytes: &[u8]) -> Vec<KeyAction> {
     let mut keys = Vec::new();
     while !bytes.is_empty() {
         // A sequence ends with its first letter or tilde.
         let length = match bytes {
             [0x1b, b'[' | b'O', rest @ ..] => {
-                rest.iter().position(|byte| *byte >= b'@').map_or(bytes.len(), |at| at + 3)
+                rest.iter().position(|byte| *byte >= b'@').map_or(bytes.len(), |index| index + 3)
             }
             _ => 1,
         };
-        let (one, rest) = bytes.split_at(length);
-        keys.extend(meaning(one));
+        let (sequence, rest) = bytes.split_at(length);
+        keys.extend(key_action(sequence));
         bytes = rest;
     }
     keys
 }
 
-fn meaning(bytes: &[u8]) -> Option<Key> {
+fn key_action(bytes: &[u8]) -> Option<KeyAction> {
     Some(match bytes {
-        b"q" | b"Q" | b"\x03" | b"\x04" | b"\x1c" => Key::Quit,
-        b"\x1a" => Key::Suspend,
-        b"\x0c" => Key::Redraw,
-        b"1" | b"\r" | b"\n" | b"\x1b" => Key::Show(View::Now),
-        b"2" => Key::Show(View::Findings),
-        b"3" => Key::Show(View::Events),
-        b"4" => Key::Show(View::Clusters),
-        b"?" => Key::Show(View::Help),
-        b"\t" => Key::NextView,
-        b"k" | [0x1b, _, b'A'] => Key::Scroll(-1),
-        b"j" | [0x1b, _, b'B'] => Key::Scroll(1),
-        b"l" | [0x1b, _, b'C'] => Key::Cluster(1),
-        b"h" | [0x1b, _, b'D'] => Key::Cluster(-1),
-        b"\x1b[5~" => Key::Scroll(-PAGE),
-        b" " | b"\x1b[6~" => Key::Scroll(PAGE),
-        b"g" | b"\x1b[1~" | [0x1b, _, b'H'] => Key::Scroll(isize::MIN),
-        b"G" | b"\x1b[4~" | [0x1b, _, b'F'] => Key::Scroll(isize::MAX),
+        b"q" | b"Q" | b"\x03" | b"\x04" | b"\x1c" => KeyAction::Quit,
+        b"\x1a" => KeyAction::Suspend,
+        b"\x0c" => KeyAction::Redraw,
+        b"1" | b"\r" | b"\n" | b"\x1b" => KeyAction::ShowView(TopView::Overview),
+        b"2" => KeyAction::ShowView(TopView::Findings),
+        b"3" => KeyAction::ShowView(TopView::Events),
+        b"4" => KeyAction::ShowView(TopView::Clusters),
+        b"?" => KeyAction::ShowView(TopView::Help),
+        b"\t" => KeyAction::NextView,
+        b"k" | [0x1b, _, b'A'] => KeyAction::Scroll(-1),
+        b"j" | [0x1b, _, b'B'] => KeyAction::Scroll(1),
+        b"l" | [0x1b, _, b'C'] => KeyAction::SwitchCluster(1),
+        b"h" | [0x1b, _, b'D'] => KeyAction::SwitchCluster(-1),
+        b"\x1b[5~" => KeyAction::Scroll(-PAGE_LINES),
+        b" " | b"\x1b[6~" => KeyAction::Scroll(PAGE_LINES),
+        b"g" | b"\x1b[1~" | [0x1b, _, b'H'] => KeyAction::Scroll(isize::MIN),
+        b"G" | b"\x1b[4~" | [0x1b, _, b'F'] => KeyAction::Scroll(isize::MAX),
         _ => return None,
     })
 }

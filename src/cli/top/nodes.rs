@@ -1,137 +1,158 @@
-//! The nodes of a cluster: a row for each with its layers, and the course of its figures.
+//! The node table, with a status per layer, and the graphs of node metrics.
 
 use defib_engine::diagnosis;
 use defib_engine::finding::StackLayer;
 
-use super::draw::{BOLD, DIM, Line, PLAIN, beside, boxed, fit, joined, length, line, signed, sparkline};
-use super::watch::{PLOTTED, Watch};
+use super::watch::{PLOTTED_METRICS, TopState};
+use super::widgets::{
+    BOLD, DIM, PLAIN, StyledLine, concat_lines, fit_width, format_latency, framed, line, side_by_side, sparkline,
+    status_line,
+};
 use crate::api::{ClusterStateJson, NodeMetricsJson};
 
-/// The columns of a value beside its sparkline, with a blank before it.
-const VALUE: usize = 6;
-/// A sparkline with its value is at least so wide.
-const COURSE_MIN: usize = VALUE + 4;
-/// Wide enough for the usual words, so that the table stands still when they change.
-const LAYER_MIN: usize = 11;
-/// The name of a node takes no more of a graph.
-const NAME_MAX: usize = 16;
+/// The width of a value next to its sparkline, including a leading space.
+const VALUE_WIDTH: usize = 6;
+/// Includes the value.
+const MIN_SPARKLINE_WIDTH: usize = VALUE_WIDTH + 4;
+/// Fits the common status texts, so that the table does not shift when they change.
+const MIN_LAYER_WIDTH: usize = 11;
+/// Limits the node name in a graph.
+const MAX_NAME_WIDTH: usize = 16;
 
-/// A figure as text; none if it is unknown.
-type Figure = fn(&NodeMetricsJson) -> Option<String>;
+/// Formats one metric. `None` if it is unknown.
+type MetricFormatter = fn(&NodeMetricsJson) -> Option<String>;
 
-/// The figures beside the layers, as far as there is room.
-const FIGURES: [(&str, Figure); 6] = [
-    ("steal", |of| of.steal_percent.map(|percent| format!("{percent:.0} %"))),
-    ("mem free", |of| of.memory_available_percent.map(|percent| format!("{percent:.0} %"))),
-    ("load", |of| of.load1.map(|load| format!("{load:.1}"))),
-    ("commit p99", |of| of.commit_p99_ms.map(|ms| length(Some(ms)))),
-    ("etcd db", |of| of.db_size_bytes.map(|bytes| format!("{:.0} MiB", bytes / 1_048_576.0))),
-    ("elections", |of| of.elections.map(|many| many.to_string())),
+/// Metrics shown after the layers, as far as there is room.
+const METRIC_COLUMNS: [(&str, MetricFormatter); 6] = [
+    ("steal", |metrics| metrics.steal_percent.map(|percent| format!("{percent:.0} %"))),
+    ("mem free", |metrics| metrics.memory_available_percent.map(|percent| format!("{percent:.0} %"))),
+    ("load", |metrics| metrics.load1.map(|load| format!("{load:.1}"))),
+    ("commit p99", |metrics| metrics.commit_p99_ms.map(|ms| format_latency(Some(ms)))),
+    ("etcd db", |metrics| metrics.db_size_bytes.map(|bytes| format!("{:.0} MiB", bytes / 1_048_576.0))),
+    ("elections", |metrics| metrics.elections.map(|count| count.to_string())),
 ];
 
-struct Column {
+struct TopTableColumn {
     title: &'static str,
-    cells: Vec<Line>,
+    cells: Vec<StyledLine>,
     width: usize,
 }
 
-impl Column {
-    fn of(state: &ClusterStateJson, title: &'static str, at_least: usize, cell: impl Fn(&str) -> Line) -> Column {
-        let cells: Vec<Line> = state.nodes.iter().map(|node| cell(node)).collect();
-        let width = cells.iter().map(Line::width).chain([title.len(), at_least]).max().unwrap_or(0);
-        Column { title, cells, width }
+impl TopTableColumn {
+    fn new(
+        state: &ClusterStateJson,
+        title: &'static str,
+        min_width: usize,
+        cell: impl Fn(&str) -> StyledLine,
+    ) -> TopTableColumn {
+        let cells: Vec<StyledLine> = state.nodes.iter().map(|node| cell(node)).collect();
+        let width = cells.iter().map(StyledLine::width).chain([title.len(), min_width]).max().unwrap_or(0);
+        TopTableColumn { title, cells, width }
     }
 }
 
-fn used(columns: &[Column]) -> usize {
+fn total_width(columns: &[TopTableColumn]) -> usize {
     columns.iter().map(|column| column.width + 1).sum()
 }
 
-/// The table of nodes and layers, with the VIP and the quorum in its lower edge. `courses`: with sparklines; otherwise
-/// with other figures.
-pub(super) fn table(watch: &Watch, state: &ClusterStateJson, courses: bool, width: usize) -> Vec<Line> {
+/// Renders the table of nodes and layers, with the VIP and the quorum in its bottom border. With `with_sparklines` it
+/// includes sparklines; any remaining room gets other metrics.
+pub(super) fn node_table(
+    watch: &TopState,
+    state: &ClusterStateJson,
+    with_sparklines: bool,
+    width: usize,
+) -> Vec<StyledLine> {
     let inner = width.saturating_sub(3);
-    let mut columns = vec![Column::of(state, "node", 0, |node| line(node, BOLD))];
+    let mut columns = vec![TopTableColumn::new(state, "node", 0, |node| line(node, BOLD))];
     let layer = |layer: StackLayer| {
-        Column::of(state, layer.name(), LAYER_MIN, |node| signed(&state.cell(layer, node).to_string()))
+        TopTableColumn::new(state, layer.name(), MIN_LAYER_WIDTH, |node| {
+            status_line(&state.cell(layer, node).to_string())
+        })
     };
     columns.extend(state.layers().into_iter().map(layer));
-    // The words of the layers matter more than sparklines.
-    let courses = courses && inner >= 76;
-    let room = inner - if courses { PLOTTED.len() * (COURSE_MIN + 1) } else { 0 };
-    while used(&columns) > room {
-        let spare = |column: &Column| column.cells.iter().all(|cell| cell.width() < column.width);
-        let widest = columns.iter_mut().max_by_key(|one| (spare(one) && one.width > one.title.len(), one.width));
+    // The layer statuses matter more than sparklines.
+    let with_sparklines = with_sparklines && inner >= 76;
+    let room = inner - if with_sparklines { PLOTTED_METRICS.len() * (MIN_SPARKLINE_WIDTH + 1) } else { 0 };
+    while total_width(&columns) > room {
+        let has_slack = |column: &TopTableColumn| column.cells.iter().all(|cell| cell.width() < column.width);
+        let widest = columns
+            .iter_mut()
+            .max_by_key(|column| (has_slack(column) && column.width > column.title.len(), column.width));
         widest.into_iter().for_each(|column| column.width -= 1);
     }
-    if courses {
-        let each = (inner - used(&columns)) / PLOTTED.len() - 1;
-        for (number, plotted) in PLOTTED.iter().enumerate() {
-            let cell = |node: &str| joined(course(watch, (state, node), number, each, 1));
-            columns.push(Column::of(state, plotted.short, 0, cell));
+    if with_sparklines {
+        let cell_width = (inner - total_width(&columns)) / PLOTTED_METRICS.len() - 1;
+        for (index, plotted) in PLOTTED_METRICS.iter().enumerate() {
+            let cell = |node: &str| concat_lines(metric_sparkline(watch, (state, node), index, cell_width, 1));
+            columns.push(TopTableColumn::new(state, plotted.short_title, 0, cell));
         }
     }
-    for (title, figure) in
-        FIGURES.into_iter().filter(|(_, figure)| state.metrics.values().any(|of| figure(of).is_some()))
+    for (title, formatter) in METRIC_COLUMNS
+        .into_iter()
+        .filter(|(_, formatter)| state.metrics.values().any(|metrics| formatter(metrics).is_some()))
     {
-        let value = |node: &str| state.metrics.get(node).and_then(figure).unwrap_or_else(|| "?".to_owned());
-        let column = Column::of(state, title, title.len() + 1, |node| line(value(node), PLAIN));
-        if used(&columns) + column.width < inner {
+        let value = |node: &str| state.metrics.get(node).and_then(formatter).unwrap_or_else(|| "?".to_owned());
+        let column = TopTableColumn::new(state, title, title.len() + 1, |node| line(value(node), PLAIN));
+        if total_width(&columns) + column.width < inner {
             columns.push(column);
         }
     }
-    let row = |cell: &dyn Fn(&Column) -> Line| {
-        let cells = columns.iter().flat_map(|column| [line(" ", PLAIN), fit(cell(column), column.width)]);
-        joined(cells.skip(1))
+    let row = |cell: &dyn Fn(&TopTableColumn) -> StyledLine| {
+        let cells = columns.iter().flat_map(|column| [line(" ", PLAIN), fit_width(cell(column), column.width)]);
+        concat_lines(cells.skip(1))
     };
     let title = row(&|column| {
         let rule = "─".repeat(column.width.saturating_sub(column.title.len() + 1));
         let rule = if column.width > column.title.len() { format!(" {rule}") } else { rule };
-        joined([line(column.title, BOLD), line(rule, DIM)])
+        concat_lines([line(column.title, BOLD), line(rule, DIM)])
     });
-    let rows = (0..state.nodes.len()).map(|number| row(&|column| column.cells[number].clone()));
-    boxed(title, rows.collect(), shared(state), width)
+    let rows = (0..state.nodes.len()).map(|index| row(&|column| column.cells[index].clone()));
+    framed(title, rows.collect(), cluster_footer(state), width)
 }
 
-/// What belongs to no single node.
-fn shared(state: &ClusterStateJson) -> Line {
+/// Renders the cluster-wide status: VIP and quorum.
+fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
     let vip = match &state.vip {
         Some(_) => state.cell(StackLayer::Vip, "cluster").to_string(),
         None => "- none is configured".to_owned(),
     };
-    let lost = state.findings.iter().any(|one| one.key.finding == diagnosis::ETCD_QUORUM_LOST && !one.flapping);
-    let quorum = lost.then(|| [line(" ── ", DIM), line("quorum ", BOLD), signed("✗ lost")]);
-    joined([line("VIP ", BOLD), signed(&vip)].into_iter().chain(quorum.into_iter().flatten()))
+    let lost =
+        state.findings.iter().any(|finding| finding.key.finding == diagnosis::ETCD_QUORUM_LOST && !finding.flapping);
+    let quorum = lost.then(|| [line(" ── ", DIM), line("quorum ", BOLD), status_line("✗ lost")]);
+    concat_lines([line("VIP ", BOLD), status_line(&vip)].into_iter().chain(quorum.into_iter().flatten()))
 }
 
-/// One of [`PLOTTED`] on one node: its sparkline, and its newest value beside the lowest row.
-fn course(
-    watch: &Watch,
+/// Renders one [`PLOTTED_METRICS`] metric of one node: its sparkline, and its newest value on the bottom row.
+fn metric_sparkline(
+    watch: &TopState,
     (state, node): (&ClusterStateJson, &str),
-    number: usize,
+    index: usize,
     width: usize,
     rows: usize,
-) -> Vec<Line> {
-    let Some(samples) = watch.courses(state, node).map(|courses| &courses[number]) else { return Vec::new() };
-    let value = line(format!("{:>VALUE$}", length(samples.back().and_then(|newest| newest.ms))), PLAIN);
-    let width = width.saturating_sub(VALUE);
-    beside(sparkline(samples, width, rows), width, lowest(value, rows))
+) -> Vec<StyledLine> {
+    let Some(samples) = watch.node_series(state, node).map(|series| &series[index]) else { return Vec::new() };
+    let value = line(format!("{:>VALUE_WIDTH$}", format_latency(samples.back().and_then(|newest| newest.ms))), PLAIN);
+    let width = width.saturating_sub(VALUE_WIDTH);
+    side_by_side(sparkline(samples, width, rows), width, align_bottom(value, rows))
 }
 
-fn lowest(line: Line, rows: usize) -> Vec<Line> {
-    std::iter::repeat_n(Line::default(), rows - 1).chain([line]).collect()
+fn align_bottom(line: StyledLine, rows: usize) -> Vec<StyledLine> {
+    std::iter::repeat_n(StyledLine::default(), rows - 1).chain([line]).collect()
 }
 
-/// A box for each of [`PLOTTED`], side by side, with so many `rows` for each node.
-pub(super) fn graphs(watch: &Watch, state: &ClusterStateJson, rows: usize, width: usize) -> Vec<Line> {
-    let names = state.nodes.iter().map(|node| node.chars().count()).max().unwrap_or(0).min(NAME_MAX).min(width / 8) + 1;
-    let graph = |number: usize, width: usize| {
-        let of_node = |node: &String| {
-            let course = course(watch, (state, node.as_str()), number, width.saturating_sub(4 + names), rows);
-            beside(lowest(fit(line(node, BOLD), names - 1), rows), names, course)
+/// Renders one box per [`PLOTTED_METRICS`] metric, side by side, with `rows` rows per node.
+pub(super) fn metric_graphs(watch: &TopState, state: &ClusterStateJson, rows: usize, width: usize) -> Vec<StyledLine> {
+    let name_width =
+        state.nodes.iter().map(|node| node.chars().count()).max().unwrap_or(0).min(MAX_NAME_WIDTH).min(width / 8) + 1;
+    let graph = |index: usize, width: usize| {
+        let node_rows = |node: &String| {
+            let plot =
+                metric_sparkline(watch, (state, node.as_str()), index, width.saturating_sub(4 + name_width), rows);
+            side_by_side(align_bottom(fit_width(line(node, BOLD), name_width - 1), rows), name_width, plot)
         };
-        let lines = state.nodes.iter().flat_map(of_node).collect();
-        boxed(line(PLOTTED[number].title, BOLD), lines, line("1 ms to 1 s, logarithmic", DIM), width)
+        let lines = state.nodes.iter().flat_map(node_rows).collect();
+        framed(line(PLOTTED_METRICS[index].title, BOLD), lines, line("1 ms to 1 s, logarithmic", DIM), width)
     };
-    beside(graph(0, width / 2), width / 2, graph(1, width - width / 2))
+    side_by_side(graph(0, width / 2), width / 2, graph(1, width - width / 2))
 }

@@ -1,26 +1,29 @@
-//! The whole screen: a line on top that says whether it is live, one view, and the keys below.
+//! The whole screen: a header that says whether the data is live, one view, and a key bar.
 
 use std::time::Instant;
 
 use ratatui_core::buffer::Buffer;
 use ratatui_core::style::Color;
 
-use super::draw::{BADGE, BOLD, DIM, Line, PLAIN, beside, between, colour, fit, joined, level_of, line, prose, signed};
-use super::keys::Key;
-use super::now::{Parts, Scene, stamp, whole};
-use super::watch::{Event, Watch};
+use super::keys::KeyAction;
+use super::overview::{ClusterRenderer, ViewSections, event_prefix, format_seconds};
+use super::watch::{TopEvent, TopState};
+use super::widgets::{
+    BADGE, BOLD, DIM, PLAIN, StyledLine, concat_lines, fit_width, justify, leading_level, level_style, line, paragraph,
+    side_by_side, status_line,
+};
 use crate::api::{ClusterStateJson, HealthLevel};
-use crate::cli::recover::plan::notices;
+use crate::cli::recover::plan::daemon_notices;
 use crate::report::{status_screen, with_invocation};
 use crate::wall_clock;
 
 /// On a smaller screen only the states are shown.
-const SMALLEST: (usize, usize) = (40, 10);
+const MIN_SCREEN_SIZE: (usize, usize) = (40, 10);
 
 /// What the middle of the screen shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum View {
-    Now,
+pub(super) enum TopView {
+    Overview,
     Findings,
     Events,
     Clusters,
@@ -28,12 +31,12 @@ pub(super) enum View {
 }
 
 /// Each view with its key and its name.
-const VIEWS: [(View, &str, &str); 5] = [
-    (View::Now, "1", "now"),
-    (View::Findings, "2", "findings"),
-    (View::Events, "3", "events"),
-    (View::Clusters, "4", "clusters"),
-    (View::Help, "?", "help"),
+const VIEWS: [(TopView, &str, &str); 5] = [
+    (TopView::Overview, "1", "now"),
+    (TopView::Findings, "2", "findings"),
+    (TopView::Events, "3", "events"),
+    (TopView::Clusters, "4", "clusters"),
+    (TopView::Help, "?", "help"),
 ];
 
 const HELP: [(&str, &str); 16] = [
@@ -55,155 +58,168 @@ const HELP: [(&str, &str); 16] = [
     ("", "`defib explain` shows what blocks each playbook"),
 ];
 
-/// What the reader has chosen.
-pub(super) struct Screen {
-    /// How to call this program again.
-    defib: String,
-    view: View,
-    /// None: the one that is worst off.
+/// UI state: the selected view, cluster and scroll position.
+pub(super) struct TopScreen {
+    /// The prefix for suggested `command_prefix` commands.
+    command_prefix: String,
+    view: TopView,
+    /// `None` follows the cluster in the worst state.
     cluster: Option<String>,
-    /// How many lines of the view are above the screen.
-    scrolled: usize,
+    scroll_offset: usize,
 }
 
-impl Screen {
-    pub(super) fn new(defib: String, cluster: Option<String>) -> Screen {
-        Screen { defib, view: View::Now, cluster, scrolled: 0 }
+impl TopScreen {
+    pub(super) fn new(command_prefix: String, cluster: Option<String>) -> TopScreen {
+        TopScreen { command_prefix, view: TopView::Overview, cluster, scroll_offset: 0 }
     }
 
-    pub(super) fn press(&mut self, key: Key, watch: &Watch) {
+    pub(super) fn handle_key(&mut self, key: KeyAction, watch: &TopState) {
         match key {
-            Key::Cluster(by) => self.choose(by, watch),
-            Key::Scroll(by) if self.view == View::Clusters => self.choose(by, watch),
-            Key::Scroll(by) => self.scrolled = self.scrolled.saturating_add_signed(by),
-            Key::Show(view) => (self.view, self.scrolled) = (view, 0),
-            Key::NextView => {
+            KeyAction::SwitchCluster(delta) => self.move_selection(delta, watch),
+            KeyAction::Scroll(delta) if self.view == TopView::Clusters => self.move_selection(delta, watch),
+            KeyAction::Scroll(delta) => self.scroll_offset = self.scroll_offset.saturating_add_signed(delta),
+            KeyAction::ShowView(view) => (self.view, self.scroll_offset) = (view, 0),
+            KeyAction::NextView => {
                 let next = VIEWS.iter().skip_while(|(view, ..)| *view != self.view).nth(1);
-                (self.view, self.scrolled) = (next.map_or(View::Now, |(view, ..)| *view), 0);
+                (self.view, self.scroll_offset) = (next.map_or(TopView::Overview, |(view, ..)| *view), 0);
             }
-            Key::Quit | Key::Suspend | Key::Redraw => {}
+            KeyAction::Quit | KeyAction::Suspend | KeyAction::Redraw => {}
         }
     }
 
-    fn choose(&mut self, by: isize, watch: &Watch) {
-        let place = self.chosen(watch).saturating_add_signed(by).min(watch.states.len().saturating_sub(1));
-        if let Some(state) = watch.states.get(place) {
-            (self.cluster, self.scrolled) = (Some(state.cluster.clone()), 0);
+    fn move_selection(&mut self, delta: isize, watch: &TopState) {
+        let index = self.selected_index(watch).saturating_add_signed(delta).min(watch.states.len().saturating_sub(1));
+        if let Some(state) = watch.states.get(index) {
+            (self.cluster, self.scroll_offset) = (Some(state.cluster.clone()), 0);
         }
     }
 
-    /// The place of the cluster that is shown.
-    fn chosen(&self, watch: &Watch) -> usize {
+    fn selected_index(&self, watch: &TopState) -> usize {
         watch.states.iter().position(|state| Some(&state.cluster) == self.cluster.as_ref()).unwrap_or(0)
     }
 
-    pub(super) fn draw(&mut self, watch: &Watch, now: Instant, buffer: &mut Buffer) {
+    pub(super) fn draw(&mut self, watch: &TopState, now: Instant, buffer: &mut Buffer) {
         let area = buffer.area;
-        let lines = self.lines(watch, now, area.width.into(), area.height.into());
+        let lines = self.render(watch, now, area.width.into(), area.height.into());
         for (y, line) in (0..area.height).zip(&lines) {
             buffer.set_line(0, y, line, area.width);
         }
     }
 
-    fn lines(&mut self, watch: &Watch, now: Instant, width: usize, height: usize) -> Vec<Line> {
-        let (state, trouble) = (watch.states.get(self.chosen(watch)), watch.trouble(now));
-        if width < SMALLEST.0 || height < SMALLEST.1 {
-            let stale = trouble.map(|_| line("STALE", BADGE.fg(Color::Red)));
+    fn render(&mut self, watch: &TopState, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
+        let (state, stale_reason) = (watch.states.get(self.selected_index(watch)), watch.stale_reason(now));
+        if width < MIN_SCREEN_SIZE.0 || height < MIN_SCREEN_SIZE.1 {
+            let stale = stale_reason.map(|_| line("STALE", BADGE.fg(Color::Red)));
             let model = state.filter(|state| state.simulated).map(|_| line("MODEL", BADGE));
-            let states =
-                watch.states.iter().map(|state| joined([title(state), line(format!(" {}", state.cluster), BOLD)]));
+            let states = watch
+                .states
+                .iter()
+                .map(|state| concat_lines([state_label(state), line(format!(" {}", state.cluster), BOLD)]));
             return stale.into_iter().chain(model).chain(states).chain([line("too small; q quits", DIM)]).collect();
         }
-        let mut lines = vec![head(watch, state, now, width)];
-        if let Some(why) = &trouble {
-            lines.extend(beside(Vec::new(), 1, prose(&with_invocation(why, &self.defib), BOLD, width - 1)));
+        let mut lines = vec![header_line(watch, state, now, width)];
+        if let Some(reason) = &stale_reason {
+            lines.extend(side_by_side(
+                Vec::new(),
+                1,
+                paragraph(&with_invocation(reason, &self.command_prefix), BOLD, width - 1),
+            ));
         }
         let rows = (height - 1).saturating_sub(lines.len());
-        let parts = self.parts(watch, state, now, (width, rows));
-        let mut view = self.scroll(parts, rows, width);
-        // What is old loses all colour, so that nobody takes it for the present.
-        if trouble.is_some() && self.view != View::Help {
+        let sections = self.view_sections(watch, state, now, (width, rows));
+        let mut view = self.scroll(sections, rows, width);
+        // Dim stale data, so that it is not mistaken for the current state.
+        if stale_reason.is_some() && self.view != TopView::Help {
             view.iter_mut().flat_map(|line| &mut line.spans).for_each(|span| span.style = DIM);
         }
         lines.extend(view);
-        lines.resize(height - 1, Line::default());
-        lines.push(self.keys(watch.states.len() > 1, width));
+        lines.resize(height - 1, StyledLine::default());
+        lines.push(self.key_bar(watch.states.len() > 1, width));
         lines
     }
 
-    fn parts(
+    fn view_sections(
         &mut self,
-        watch: &Watch,
+        watch: &TopState,
         state: Option<&ClusterStateJson>,
         now: Instant,
         (width, rows): (usize, usize),
-    ) -> Parts {
-        let scene = state.map(|state| Scene { watch, state, defib: &self.defib, now, width });
-        let middle = match (self.view, scene) {
-            (View::Help, _) => {
+    ) -> ViewSections {
+        let renderer =
+            state.map(|state| ClusterRenderer { watch, state, command_prefix: &self.command_prefix, now, width });
+        let middle = match (self.view, renderer) {
+            (TopView::Help, _) => {
                 let row = |(keys, text): &(&str, &str)| {
-                    beside(
+                    side_by_side(
                         vec![line(format!(" {keys}"), BOLD)],
                         12,
-                        prose(&with_invocation(text, &self.defib), PLAIN, width - 12),
+                        paragraph(&with_invocation(text, &self.command_prefix), PLAIN, width - 12),
                     )
                 };
                 HELP.iter().flat_map(row).collect()
             }
             (_, None) => Vec::new(),
-            (View::Now, Some(scene)) => return scene.parts(rows),
-            (View::Findings, Some(scene)) => findings(&scene),
-            (View::Events, Some(scene)) => {
-                let event = |one: &Event| beside(vec![stamp(one)], 20, prose(&one.line.text, PLAIN, width - 21));
-                beside(Vec::new(), 1, scene.events().flat_map(event).collect())
+            (TopView::Overview, Some(renderer)) => return renderer.overview(rows),
+            (TopView::Findings, Some(renderer)) => findings_view(&renderer),
+            (TopView::Events, Some(renderer)) => {
+                let event_lines = |event: &TopEvent| {
+                    side_by_side(vec![event_prefix(event)], 20, paragraph(&event.line.text, PLAIN, width - 21))
+                };
+                side_by_side(Vec::new(), 1, renderer.events().flat_map(event_lines).collect())
             }
-            (View::Clusters, Some(_)) => {
-                self.scrolled = (self.chosen(watch) + 3).saturating_sub(rows);
-                return clusters(watch, self.chosen(watch), now, width);
+            (TopView::Clusters, Some(_)) => {
+                self.scroll_offset = (self.selected_index(watch) + 3).saturating_sub(rows);
+                return clusters_view(watch, self.selected_index(watch), now, width);
             }
         };
-        Parts { middle, ..Parts::default() }
+        ViewSections { middle, ..ViewSections::default() }
     }
 
-    /// The view in so many rows. If its middle is too long, the last row of that says how much is not shown.
-    fn scroll(&mut self, Parts { above, mut middle, below }: Parts, rows: usize, width: usize) -> Vec<Line> {
+    /// Fits a view into `rows` rows. If the middle section overflows, its last row shows how many lines are hidden.
+    fn scroll(
+        &mut self,
+        ViewSections { above, mut middle, below }: ViewSections,
+        rows: usize,
+        width: usize,
+    ) -> Vec<StyledLine> {
         let room = rows.saturating_sub(above.len() + below.len());
         if middle.len() <= room {
-            self.scrolled = 0;
+            self.scroll_offset = 0;
         } else {
             let shown = room.saturating_sub(1);
             let hidden = middle.len() - shown;
-            self.scrolled = self.scrolled.min(hidden);
-            let ways = [("↑", self.scrolled), ("↓", hidden - self.scrolled)];
-            let ways = ways.iter().filter(|(_, many)| *many > 0).map(|(way, many)| format!(" {way} {many} more "));
-            let more = between(Line::default(), line(ways.collect::<String>(), BADGE), width - 1);
-            middle = middle.into_iter().skip(self.scrolled).take(shown).chain([more]).collect();
+            self.scroll_offset = self.scroll_offset.min(hidden);
+            let hints = [("↑", self.scroll_offset), ("↓", hidden - self.scroll_offset)];
+            let hints =
+                hints.iter().filter(|(_, count)| *count > 0).map(|(arrow, count)| format!(" {arrow} {count} more "));
+            let more = justify(StyledLine::default(), line(hints.collect::<String>(), BADGE), width - 1);
+            middle = middle.into_iter().skip(self.scroll_offset).take(shown).chain([more]).collect();
         }
         [above, middle, below].concat()
     }
 
-    fn keys(&self, several: bool, width: usize) -> Line {
-        let key = |key: &str, name: &str, chosen: bool| match chosen {
+    fn key_bar(&self, multi_cluster: bool, width: usize) -> StyledLine {
+        let key = |key: &str, name: &str, selected: bool| match selected {
             true => line(format!(" {key} {name} "), BADGE),
-            false => joined([line(format!(" {key}"), BOLD), line(format!(" {name} "), DIM)]),
+            false => concat_lines([line(format!(" {key}"), BOLD), line(format!(" {name} "), DIM)]),
         };
-        let views = joined(VIEWS.iter().map(|(view, sign, name)| key(sign, name, *view == self.view)));
-        let moves = [key("↑↓", "scroll", false)].into_iter().chain(several.then(|| key("←→", "cluster", false)));
-        let moves = joined(moves.filter(|_| width >= 80));
-        between(views, joined([moves, key("q", "quit", false)]), width)
+        let views = concat_lines(VIEWS.iter().map(|(view, sign, name)| key(sign, name, *view == self.view)));
+        let moves = [key("↑↓", "scroll", false)].into_iter().chain(multi_cluster.then(|| key("←→", "cluster", false)));
+        let moves = concat_lines(moves.filter(|_| width >= 80));
+        justify(views, concat_lines([moves, key("q", "quit", false)]), width)
     }
 }
 
 /// `✗ Outage`.
-fn title(state: &ClusterStateJson) -> Line {
+fn state_label(state: &ClusterStateJson) -> StyledLine {
     let (level, title, _) = state.headline.summary();
-    signed(&format!("{} {title}", level.symbol()))
+    status_line(&format!("{} {title}", level.symbol()))
 }
 
-/// The first line: the mode, the clusters at a glance, and whether the screen is live.
-fn head(watch: &Watch, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> Line {
+/// Renders the header: the mode, a count of clusters per state, and whether the data is live.
+fn header_line(watch: &TopState, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> StyledLine {
     let model = state.filter(|state| state.simulated).map(|_| " MODEL: nothing here is real ");
-    let state = match (state, watch.trouble(now), watch.age(now)) {
+    let state = match (state, watch.stale_reason(now), watch.age(now)) {
         (Some(state), None, _) => state,
         (_, _, Some(age)) => {
             let text = format!(" STALE: what follows is {age} old {}", model.unwrap_or_default());
@@ -215,50 +231,63 @@ fn head(watch: &Watch, state: Option<&ClusterStateJson>, now: Instant, width: us
     left.extend(model.map(|text| line(text, BADGE.fg(Color::Magenta))));
     left.push(line(format!(" mode {} ", state.mode), DIM));
     for level in HealthLevel::ALL.into_iter().rev().filter(|_| watch.states.len() > 1) {
-        let many = watch.states.iter().filter(|state| state.headline.state == level).count();
-        let text = format!("{} {many} {}", level.symbol(), level.title().to_lowercase());
-        left.extend((many > 0).then(|| joined([line(" ", PLAIN), signed(&text), line(" ", PLAIN)])));
+        let count = watch.states.iter().filter(|state| state.headline.state == level).count();
+        let text = format!("{} {count} {}", level.symbol(), level.title().to_lowercase());
+        left.extend((count > 0).then(|| concat_lines([line(" ", PLAIN), status_line(&text), line(" ", PLAIN)])));
     }
     let live = [
-        line(" ● ", colour(HealthLevel::Healthy)),
+        line(" ● ", level_style(HealthLevel::Healthy)),
         line(format!("live {} ", wall_clock::format_time(watch.time_ms(state, now))), DIM),
     ];
-    between(joined(left), joined(live), width)
+    justify(concat_lines(left), concat_lines(live), width)
 }
 
-/// What `defib explain` begins with, and the limits in use.
-fn findings(scene: &Scene<'_>) -> Vec<Line> {
-    let painted = |text: &String| {
+/// Renders the findings as `defib explain` does, followed by the limits in use.
+fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
+    let style_line = |text: &String| {
         let heading = text.split([' ', ',']).next().is_some_and(|word| word.len() > 2 && word == word.to_uppercase());
-        match level_of(text) {
-            Some(level) => line(text, colour(level)),
+        match leading_level(text) {
+            Some(level) => line(text, level_style(level)),
             None => line(text, if heading { BOLD } else { PLAIN }),
         }
     };
-    let mut lines: Vec<Line> =
-        status_screen::render_explain(scene.state, &notices(scene.state), scene.defib).iter().map(painted).collect();
-    let limits = scene.limits();
-    lines.extend((!limits.is_empty()).then(|| [Line::default(), line("LIMITS IN USE", BOLD)]).into_iter().flatten());
-    lines.extend(beside(Vec::new(), 2, limits));
-    lines.into_iter().map(|line| fit(line, scene.width)).collect()
+    let mut lines: Vec<StyledLine> =
+        status_screen::render_explain(renderer.state, &daemon_notices(renderer.state), renderer.command_prefix)
+            .iter()
+            .map(style_line)
+            .collect();
+    let limits = renderer.limit_gauges();
+    lines.extend(
+        (!limits.is_empty()).then(|| [StyledLine::default(), line("LIMITS IN USE", BOLD)]).into_iter().flatten(),
+    );
+    lines.extend(side_by_side(Vec::new(), 2, limits));
+    lines.into_iter().map(|line| fit_width(line, renderer.width)).collect()
 }
 
 /// A line for each cluster, with its duration and its cause.
-fn clusters(watch: &Watch, chosen: usize, now: Instant, width: usize) -> Parts {
-    let names = watch.states.iter().map(|state| state.cluster.chars().count()).max().unwrap_or(0).clamp(7, width / 4);
-    let row = |mark: &str, [name, state, lasts, cause]: [Line; 4]| {
-        let cells = [line(mark, BOLD), fit(name, names), line("  ", PLAIN), fit(state, 12), fit(lasts, 8), cause];
-        fit(joined(cells), width)
+fn clusters_view(watch: &TopState, selected: usize, now: Instant, width: usize) -> ViewSections {
+    let name_width =
+        watch.states.iter().map(|state| state.cluster.chars().count()).max().unwrap_or(0).clamp(7, width / 4);
+    let row = |mark: &str, [name, state, duration, cause]: [StyledLine; 4]| {
+        let cells = [
+            line(mark, BOLD),
+            fit_width(name, name_width),
+            line("  ", PLAIN),
+            fit_width(state, 12),
+            fit_width(duration, 8),
+            cause,
+        ];
+        fit_width(concat_lines(cells), width)
     };
-    let cluster = |(place, state): (usize, &ClusterStateJson)| {
-        let name = line(&state.cluster, if place == chosen { BADGE } else { BOLD });
-        let lasts = line(watch.lasts(state, now).map(whole).unwrap_or_default(), BOLD);
+    let cluster = |(index, state): (usize, &ClusterStateJson)| {
+        let name = line(&state.cluster, if index == selected { BADGE } else { BOLD });
+        let duration = line(watch.state_duration(state, now).map(format_seconds).unwrap_or_default(), BOLD);
         // The cause of a risk does not name the risk.
         let cause = state.headline.cause.as_ref().filter(|_| state.headline.state != HealthLevel::Risk);
         let cause = cause.unwrap_or(&state.headline.sentence);
         let cause = line(cause, if state.headline.state == HealthLevel::Healthy { DIM } else { PLAIN });
-        row(if place == chosen { " > " } else { "   " }, [name, title(state), lasts, cause])
+        row(if index == selected { " > " } else { "   " }, [name, state_label(state), duration, cause])
     };
     let above = vec![row("   ", ["cluster", "state", "for", "cause"].map(|title| line(title, DIM)))];
-    Parts { above, middle: watch.states.iter().enumerate().map(cluster).collect(), below: Vec::new() }
+    ViewSections { above, middle: watch.states.iter().enumerate().map(cluster).collect(), below: Vec::new() }
 }

@@ -1,6 +1,6 @@
-//! The terminal itself: taken over for the screen, and given back as it was.
+//! Terminal setup, restoration and output.
 //!
-//! Only sequences that every terminal of today knows are used, and its own 8 colours, so its theme applies.
+//! Uses only widely supported control sequences and the 8 basic colors, so that the terminal's theme applies.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -12,77 +12,77 @@ use ratatui_core::style::{Color, Modifier};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
 /// The alternate screen, no cursor, no wrapping at the right edge.
-const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[2J";
-/// The opposite.
-const LEAVE: &str = "\x1b[0m\x1b[?7h\x1b[?25h\x1b[?1049l";
-/// The size of a terminal that does not know its own, as on a serial line.
-const USUAL: Size = Size::new(80, 24);
-/// More cells than any screen has cost only memory.
-const CELLS_MAX: u16 = 500;
+const ENTER_SCREEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[2J";
+/// Undoes [`ENTER_SCREEN`].
+const LEAVE_SCREEN: &str = "\x1b[0m\x1b[?7h\x1b[?25h\x1b[?1049l";
+/// Used if the terminal does not report a size, as on a serial line.
+const DEFAULT_SIZE: Size = Size::new(80, 24);
+/// Larger than any real screen; more would only cost memory.
+const MAX_DIMENSION: u16 = 500;
 
-/// The terminal while the screen has it. It is given back on drop, and before the message of a panic.
-pub(super) struct Taken {
-    before: Termios,
+/// Keeps the terminal in raw mode. Restores it on drop, and before a panic message is printed.
+pub(super) struct RawModeGuard {
+    original: Termios,
 }
 
-impl Taken {
-    pub(super) fn take() -> io::Result<Taken> {
-        let taken = Taken { before: tcgetattr(io::stdin())? };
-        let (before, usual) = (taken.before.clone(), std::panic::take_hook());
+impl RawModeGuard {
+    pub(super) fn acquire() -> io::Result<RawModeGuard> {
+        let guard = RawModeGuard { original: tcgetattr(io::stdin())? };
+        let (original, previous_hook) = (guard.original.clone(), std::panic::take_hook());
         std::panic::set_hook(Box::new(move |panic| {
-            give_back(&before);
-            usual(panic);
+            restore_terminal(&original);
+            previous_hook(panic);
         }));
-        taken.enter()?;
-        Ok(taken)
+        guard.enter()?;
+        Ok(guard)
     }
 
     fn enter(&self) -> io::Result<()> {
-        let mut raw = self.before.clone();
+        let mut raw = self.original.clone();
         raw.make_raw();
         tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;
-        send(ENTER)
+        write_stdout(ENTER_SCREEN)
     }
 
     /// Ctrl-Z: returns to the shell until `fg`.
     pub(super) fn suspend(&self) -> io::Result<()> {
-        give_back(&self.before);
+        restore_terminal(&self.original);
         rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TSTP)?;
         self.enter()
     }
 }
 
-impl Drop for Taken {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
-        give_back(&self.before);
+        restore_terminal(&self.original);
     }
 }
 
-/// A terminal that fails here is gone.
-fn give_back(before: &Termios) {
-    let _ = send(LEAVE);
-    let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
+/// Ignores errors: they mean that the terminal is gone.
+fn restore_terminal(original: &Termios) {
+    let _ = write_stdout(LEAVE_SCREEN);
+    let _ = tcsetattr(io::stdin(), OptionalActions::Now, original);
 }
 
-fn send(text: &str) -> io::Result<()> {
+fn write_stdout(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
 }
 
 /// Writes cells to stdout, a whole frame at a time.
-pub(super) struct Ansi {
-    colours: bool,
+pub(super) struct AnsiBackend {
+    use_color: bool,
     frame: String,
 }
 
-impl Ansi {
-    pub(super) fn new(colours: bool) -> Ansi {
-        Ansi { colours, frame: String::new() }
+impl AnsiBackend {
+    pub(super) fn new(use_color: bool) -> AnsiBackend {
+        AnsiBackend { use_color, frame: String::new() }
     }
 
-    fn style(&mut self, cell: &Cell) {
-        let colour = match cell.fg {
-            _ if !self.colours => "",
+    fn push_style(&mut self, cell: &Cell) {
+        let color = match cell.fg {
+            _ if !self.use_color => "",
             Color::Red => ";31",
             Color::Green => ";32",
             Color::Yellow => ";33",
@@ -90,15 +90,17 @@ impl Ansi {
             Color::Cyan => ";36",
             _ => "",
         };
-        let ways = [(Modifier::BOLD, ";1"), (Modifier::DIM, ";2"), (Modifier::REVERSED, ";7")];
+        let modifiers = [(Modifier::BOLD, ";1"), (Modifier::DIM, ";2"), (Modifier::REVERSED, ";7")];
         self.frame.push_str("\x1b[0");
-        self.frame.extend(ways.into_iter().filter(|(way, _)| cell.modifier.contains(*way)).map(|(_, code)| code));
-        self.frame.extend([colour, "m"]);
+        self.frame.extend(
+            modifiers.into_iter().filter(|(modifier, _)| cell.modifier.contains(*modifier)).map(|(_, code)| code),
+        );
+        self.frame.extend([color, "m"]);
     }
 }
 
-/// The cursor belongs to [`Taken`], and stays hidden.
-impl Backend for Ansi {
+/// The cursor belongs to [`RawModeGuard`], and stays hidden.
+impl Backend for AnsiBackend {
     type Error = io::Error;
 
     fn draw<'a, I: Iterator<Item = (u16, u16, &'a Cell)>>(&mut self, cells: I) -> io::Result<()> {
@@ -108,7 +110,7 @@ impl Backend for Ansi {
                 let _ = write!(self.frame, "\x1b[{};{}H", y + 1, x + 1);
             }
             if style.replace((cell.fg, cell.modifier)) != Some((cell.fg, cell.modifier)) {
-                self.style(cell);
+                self.push_style(cell);
             }
             self.frame.push_str(cell.symbol());
         }
@@ -144,7 +146,7 @@ impl Backend for Ansi {
     fn size(&self) -> io::Result<Size> {
         let size = tcgetwinsize(io::stdout())?;
         let known = size.ws_col > 0 && size.ws_row > 0;
-        Ok(if known { Size::new(size.ws_col.min(CELLS_MAX), size.ws_row.min(CELLS_MAX)) } else { USUAL })
+        Ok(if known { Size::new(size.ws_col.min(MAX_DIMENSION), size.ws_row.min(MAX_DIMENSION)) } else { DEFAULT_SIZE })
     }
 
     fn window_size(&mut self) -> io::Result<WindowSize> {
@@ -152,6 +154,6 @@ impl Backend for Ansi {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        send(&std::mem::take(&mut self.frame))
+        write_stdout(&std::mem::take(&mut self.frame))
     }
 }

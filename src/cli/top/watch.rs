@@ -1,5 +1,5 @@
-//! What the daemon has said since the screen was opened: the newest states, the course of two figures, and the latest
-//! events. All of it is bounded.
+//! Data received from the daemon since the screen opened: the latest states, two metric series, and recent events. All
+//! of it is bounded.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -8,137 +8,144 @@ use std::time::{Duration, Instant};
 use defib_engine::finding::StackLayer;
 use defib_engine::time::HumanDuration;
 
-use super::draw::level_of;
+use super::widgets::leading_level;
 use crate::api::{ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson};
 use crate::journal::RecordBody;
 use crate::report::line::{self, RecordLine};
 
-/// The samples of one figure of one node: more than a wide screen shows.
-pub(super) const SAMPLES_MAX: usize = 200;
-pub(super) const EVENTS_MAX: usize = 500;
+/// Per metric and node; more than a wide screen shows.
+pub(super) const MAX_SAMPLES: usize = 200;
+pub(super) const MAX_EVENTS: usize = 500;
 /// Older data is stale, as on the dashboard.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 
-/// A figure that is drawn over time.
-pub(super) struct Plotted {
-    pub(super) short: &'static str,
+/// A metric that is plotted over time.
+pub(super) struct PlottedMetric {
+    pub(super) short_title: &'static str,
     pub(super) title: &'static str,
-    /// Its samples have the colour that this layer had.
+    /// The layer whose status colors the samples.
     layer: StackLayer,
-    ms: fn(&NodeMetricsJson) -> Option<f64>,
+    read_ms: fn(&NodeMetricsJson) -> Option<f64>,
 }
 
-pub(super) const PLOTTED: [Plotted; 2] = [
-    Plotted { short: "fsync p99", title: "etcd's disk: fsync p99", layer: StackLayer::Etcd, ms: |of| of.fsync_p99_ms },
-    Plotted {
-        short: "/readyz",
+pub(super) const PLOTTED_METRICS: [PlottedMetric; 2] = [
+    PlottedMetric {
+        short_title: "fsync p99",
+        title: "etcd's disk: fsync p99",
+        layer: StackLayer::Etcd,
+        read_ms: |metrics| metrics.fsync_p99_ms,
+    },
+    PlottedMetric {
+        short_title: "/readyz",
         title: "API latency: /readyz",
         layer: StackLayer::Apiserver,
-        ms: |of| of.apiserver_took_ms,
+        read_ms: |metrics| metrics.apiserver_took_ms,
     },
 ];
 
-/// A figure at one answer. Unknown is none, never zero.
+/// A metric's value in one response. An unknown value is `None`, never zero.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
+pub(super) struct MetricSample {
     pub(super) ms: Option<f64>,
     pub(super) level: HealthLevel,
 }
 
-/// The samples of each of [`PLOTTED`], the oldest first.
-pub(super) type Courses = [VecDeque<Sample>; 2];
+/// The samples of each of [`PLOTTED_METRICS`], the oldest first.
+pub(super) type NodeSeries = [VecDeque<MetricSample>; 2];
 
-/// A record of the daemon, in words.
-pub(super) struct Event {
+/// A daemon record rendered as text.
+pub(super) struct TopEvent {
     pub(super) at_ms: i64,
-    /// Empty: it is about defib itself.
+    /// Empty if the event concerns defib itself.
     pub(super) cluster: String,
     pub(super) line: RecordLine,
 }
 
 #[derive(Default)]
-pub(super) struct Watch {
+pub(super) struct TopState {
     /// The worst first.
     pub(super) states: Vec<ClusterStateJson>,
     /// The oldest first.
-    pub(super) events: VecDeque<Event>,
+    pub(super) events: VecDeque<TopEvent>,
     /// By cluster and node.
-    courses: BTreeMap<(String, String), Courses>,
-    heard_at: Option<Instant>,
-    /// Why the last question got no answer.
+    series: BTreeMap<(String, String), NodeSeries>,
+    updated_at: Option<Instant>,
+    /// Why the last request failed.
     failure: Option<String>,
 }
 
-impl Watch {
-    pub(super) fn heard(&mut self, mut states: Vec<ClusterStateJson>, records: &[EventRecordJson], now: Instant) {
+impl TopState {
+    pub(super) fn update(&mut self, mut states: Vec<ClusterStateJson>, records: &[EventRecordJson], now: Instant) {
         states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
-        // Seconds without an answer are a gap in the course.
-        let missed = self.heard_at.filter(|_| self.trouble(now).is_some()).map(|at| now.duration_since(at).as_secs());
-        let missed = usize::try_from(missed.unwrap_or(0)).unwrap_or(usize::MAX).min(SAMPLES_MAX);
-        let mut before = std::mem::take(&mut self.courses);
+        // Seconds without a response become a gap in the series.
+        let missed =
+            self.updated_at.filter(|_| self.stale_reason(now).is_some()).map(|at| now.duration_since(at).as_secs());
+        let missed = usize::try_from(missed.unwrap_or(0)).unwrap_or(usize::MAX).min(MAX_SAMPLES);
+        let mut previous = std::mem::take(&mut self.series);
         for (state, node) in states.iter().flat_map(|state| state.nodes.iter().map(move |node| (state, node))) {
             let key = (state.cluster.clone(), node.clone());
-            let mut courses = before.remove(&key).unwrap_or_default();
-            for (course, plotted) in courses.iter_mut().zip(&PLOTTED) {
-                let level = level_of(&state.cell(plotted.layer, node).to_string()).unwrap_or(HealthLevel::Unknown);
-                let ms = state.metrics.get(node).and_then(plotted.ms).filter(|_| !stands_still(state));
-                course.extend(std::iter::repeat_n(Sample { ms: None, level: HealthLevel::Unknown }, missed));
-                course.push_back(Sample { ms, level });
-                course.drain(..course.len().saturating_sub(SAMPLES_MAX));
+            let mut node_series = previous.remove(&key).unwrap_or_default();
+            for (samples, metric) in node_series.iter_mut().zip(&PLOTTED_METRICS) {
+                let level = leading_level(&state.cell(metric.layer, node).to_string()).unwrap_or(HealthLevel::Unknown);
+                let ms = state.metrics.get(node).and_then(metric.read_ms).filter(|_| !is_loop_stalled(state));
+                samples.extend(std::iter::repeat_n(MetricSample { ms: None, level: HealthLevel::Unknown }, missed));
+                samples.push_back(MetricSample { ms, level });
+                samples.drain(..samples.len().saturating_sub(MAX_SAMPLES));
             }
-            self.courses.insert(key, courses);
+            self.series.insert(key, node_series);
         }
-        // Blocks come by the dozen. The view of the findings shows those that apply now.
-        let event = |record: &EventRecordJson| {
+        // Blocker records are too numerous to list. The findings view shows the current blockers.
+        let to_event = |record: &EventRecordJson| {
             let line = line::from_body(&record.body).filter(|_| !matches!(record.body, RecordBody::Blocker(_)))?;
-            Some(Event { at_ms: record.at_ms, cluster: record.cluster.clone(), line })
+            Some(TopEvent { at_ms: record.at_ms, cluster: record.cluster.clone(), line })
         };
-        self.events.extend(records.iter().filter_map(event));
-        self.events.drain(..self.events.len().saturating_sub(EVENTS_MAX));
-        (self.states, self.heard_at, self.failure) = (states, Some(now), None);
+        self.events.extend(records.iter().filter_map(to_event));
+        self.events.drain(..self.events.len().saturating_sub(MAX_EVENTS));
+        (self.states, self.updated_at, self.failure) = (states, Some(now), None);
     }
 
-    pub(super) fn failed(&mut self, why: String) {
-        self.failure = Some(why);
+    pub(super) fn set_failure(&mut self, reason: String) {
+        self.failure = Some(reason);
     }
 
-    pub(super) fn courses(&self, state: &ClusterStateJson, node: &str) -> Option<&Courses> {
-        self.courses.get(&(state.cluster.clone(), node.to_owned()))
+    pub(super) fn node_series(&self, state: &ClusterStateJson, node: &str) -> Option<&NodeSeries> {
+        self.series.get(&(state.cluster.clone(), node.to_owned()))
     }
 
-    /// Why the states are not those of now, and what to do; none: they are.
-    pub(super) fn trouble(&self, now: Instant) -> Option<String> {
-        let what = match self.heard_at {
+    /// Returns why the states are stale and what to do, or `None` if they are current.
+    pub(super) fn stale_reason(&self, now: Instant) -> Option<String> {
+        let problem = match self.updated_at {
             _ if self.failure.is_some() => return self.failure.clone(),
             None => return Some("Asking the daemon …".to_owned()),
             Some(at) if now.duration_since(at) > STALE_AFTER => "The daemon does not answer",
-            Some(_) if self.states.iter().any(stands_still) => "The daemon's loop stands still",
+            Some(_) if self.states.iter().any(is_loop_stalled) => "The daemon's loop stands still",
             Some(_) => return None,
         };
-        Some(format!("{what}, so nothing is watched. To look without it: `defib check`."))
+        Some(format!("{problem}, so nothing is watched. To look without it: `defib check`."))
     }
 
-    /// How old the states are, in whole seconds; none: there are none.
+    /// Returns the age of the states in whole seconds, or `None` if there are none.
     pub(super) fn age(&self, now: Instant) -> Option<HumanDuration> {
-        let age = now.duration_since(self.heard_at?) + Duration::from_millis(self.states.first()?.age_ms);
+        let age = now.duration_since(self.updated_at?) + Duration::from_millis(self.states.first()?.age_ms);
         Some(HumanDuration(Duration::from_secs(age.as_secs().max(1))))
     }
 
-    /// The daemon's time, Unix milliseconds. It runs between answers, and stands still while they are stale. A model
-    /// has a speed of its own.
+    /// Returns the daemon's time in Unix milliseconds. It is extrapolated between responses, unless the data is stale
+    /// or comes from a simulation, which has its own speed.
     pub(super) fn time_ms(&self, state: &ClusterStateJson, now: Instant) -> i64 {
-        let runs = self.heard_at.filter(|_| !state.simulated && self.trouble(now).is_none());
-        let since = runs.map(|at| now.duration_since(at) + Duration::from_millis(state.age_ms)).unwrap_or_default();
+        let extrapolate_from = self.updated_at.filter(|_| !state.simulated && self.stale_reason(now).is_none());
+        let since =
+            extrapolate_from.map(|at| now.duration_since(at) + Duration::from_millis(state.age_ms)).unwrap_or_default();
         state.as_of_ms.saturating_add(i64::try_from(since.as_millis()).unwrap_or(0))
     }
 
-    /// How long the cluster has been as it is, in whole seconds.
-    pub(super) fn lasts(&self, state: &ClusterStateJson, now: Instant) -> Option<Duration> {
+    /// Returns how long the cluster has been in its current state, in whole seconds.
+    pub(super) fn state_duration(&self, state: &ClusterStateJson, now: Instant) -> Option<Duration> {
         let ms = self.time_ms(state, now).saturating_sub(state.headline.since_ms?);
         Some(Duration::from_secs(u64::try_from(ms / 1000).unwrap_or(0)))
     }
 }
 
-fn stands_still(state: &ClusterStateJson) -> bool {
+fn is_loop_stalled(state: &ClusterStateJson) -> bool {
     Duration::from_millis(state.age_ms) > STALE_AFTER
 }

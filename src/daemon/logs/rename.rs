@@ -1,6 +1,6 @@
-//! Moves the received log lines of renamed clusters and nodes to the folders of their new names.
+//! Moves the log directories of renamed clusters and nodes.
 //!
-//! No receiver may run meanwhile, because it remembers the paths of its files.
+//! The receiver must be stopped first, because it caches file paths.
 
 use std::fs;
 use std::io;
@@ -9,44 +9,44 @@ use std::path::{Path, PathBuf};
 use crate::journal::successors::SuccessorsBody;
 use crate::logs::LogDirectory;
 
-/// Moves the folders. A failure is logged, and deletes nothing.
-pub(in crate::daemon) fn move_folders(folder: &LogDirectory, heirs: &SuccessorsBody) {
-    let cluster_folder = |parent: &str, cluster: &str| {
-        let node = folder.node_log(cluster, "node");
-        Some(folder.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
+/// Moves the directories. A failure is logged and deletes nothing.
+pub(in crate::daemon) fn move_log_dirs(log_dir: &LogDirectory, successors: &SuccessorsBody) {
+    let cluster_dir = |parent: &str, cluster: &str| {
+        let node = log_dir.node_log(cluster, "node");
+        Some(log_dir.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
     };
     let clusters = ["nodes", "incidents"].into_iter().flat_map(|parent| {
-        let paths = move |(from, to): (&String, &String)| cluster_folder(parent, from).zip(cluster_folder(parent, to));
-        heirs.renamed.iter().filter_map(paths)
+        let paths = move |(from, to): (&String, &String)| cluster_dir(parent, from).zip(cluster_dir(parent, to));
+        successors.renamed.iter().filter_map(paths)
     });
-    let node_folder = |cluster, node| folder.node_log(cluster, node).as_ref().to_owned();
-    let nodes = heirs.renamed_nodes().map(|(cluster, from, to)| (node_folder(cluster, from), node_folder(cluster, to)));
+    let node_dir = |cluster, node| log_dir.node_log(cluster, node).as_ref().to_owned();
+    let nodes = successors.renamed_nodes().map(|(cluster, from, to)| (node_dir(cluster, from), node_dir(cluster, to)));
     if let Err(error) = move_all(clusters).and_then(|()| move_all(nodes)) {
-        tracing::error!(%error, folder = %folder.as_ref().display(), "cannot move received logs to their new name");
+        tracing::error!(%error, folder = %log_dir.as_ref().display(), "cannot move received logs to their new name");
     }
 }
 
-/// Moves all sources aside first, because two of them may swap their names.
+/// Moves all sources to temporary names first, because two of them may swap names.
 fn move_all(moves: impl Iterator<Item = (PathBuf, PathBuf)>) -> io::Result<()> {
     let mut staged = Vec::new();
     for (from, to) in moves.filter(|(from, _)| from.exists()) {
-        // The folder of a cluster or a node has `%` only before two hexadecimal digits.
-        let mut aside = from.clone().into_os_string();
-        aside.push("%moving");
-        merge(&from, Path::new(&aside))?;
-        staged.push((PathBuf::from(aside), to));
+        // Cannot collide: real directory names have `%` only before two hexadecimal digits.
+        let mut temp = from.clone().into_os_string();
+        temp.push("%moving");
+        move_merging(&from, Path::new(&temp))?;
+        staged.push((PathBuf::from(temp), to));
     }
-    staged.iter().try_for_each(|(from, to)| merge(from, to))
+    staged.iter().try_for_each(|(from, to)| move_merging(from, to))
 }
 
-/// Moves a file or a folder, and replaces no file.
-fn merge(from: &Path, to: &Path) -> io::Result<()> {
+/// Moves a file or merges a directory, without replacing any file.
+fn move_merging(from: &Path, to: &Path) -> io::Result<()> {
     if !to.exists() {
         return fs::rename(from, to);
     }
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        merge(&entry.path(), &to.join(entry.file_name()))?;
+        move_merging(&entry.path(), &to.join(entry.file_name()))?;
     }
     fs::remove_dir(from)
 }
@@ -59,8 +59,8 @@ mod tests {
     #[test]
     fn logs_follow_swapped_clusters_and_a_renamed_node() {
         let journal = tempfile::tempdir().unwrap();
-        let folder = LogDirectory::in_journal_dir(journal.path());
-        let path = |below: &str| folder.as_ref().join(below).join("kernel.0.jsonl");
+        let log_dir = LogDirectory::in_journal_dir(journal.path());
+        let path = |relative: &str| log_dir.as_ref().join(relative).join("kernel.0.jsonl");
         let moves =
             [("nodes/a/x", "nodes/b/z"), ("nodes/b/y", "nodes/a/y"), ("incidents/a/I-1/x", "incidents/b/I-1/x")];
         for (from, _) in moves {
@@ -75,7 +75,7 @@ mod tests {
             ..KnownMachine::default()
         };
         let (before, after) = ([["a", "x", "1"], ["b", "y", "2"]], [["b", "z", "1"], ["a", "y", "2"]]);
-        move_folders(&folder, &find_successors(&before.map(machine), &after.map(machine), 0).0);
+        move_log_dirs(&log_dir, &find_successors(&before.map(machine), &after.map(machine), 0).0);
         for (from, to) in moves {
             assert_eq!(fs::read_to_string(path(to)).unwrap(), from);
             assert!(!path(from).exists(), "{from}");

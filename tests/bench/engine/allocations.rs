@@ -1,8 +1,7 @@
-//! What the engine alone takes from the allocator: the same 500 clusters, well, as `defib-bench-engine` times.
+//! Measures the engine's allocations for the same 500 healthy clusters that `defib-bench-engine` times: the memory that
+//! it holds, and how often an insignificant observation allocates.
 //!
-//! A program of its own, because it counts what it takes and nobody else should pay for that: the memory that the
-//! engine holds, and how often an observation without news allocates. It prints one JSON object, which `defib-bench`
-//! reads. Left out: time.
+//! A separate binary, so that nothing else pays for the counting. Prints one JSON object, which `defib-bench` reads.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
 mod world;
@@ -17,42 +16,44 @@ use defib_engine::observation::{ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::time::MonotonicTime;
 use serde::Serialize;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-use world::WARM_S;
+use world::WARMUP_S;
 
 #[global_allocator]
-static COUNTED: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Virtual seconds in which allocations are counted.
 const COUNTED_S: u64 = 20;
 
-/// What is printed.
+/// The JSON output.
 #[derive(Default, Serialize)]
-struct Measured {
+struct AllocationOutput {
     /// Bytes that the engine holds at the end.
     heap_bytes: usize,
-    /// Observations after which the engine had nothing to say.
-    quiet: Quiet,
+    /// Observations that produced no engine output.
+    quiet: QuietPathCounts,
 }
 
-/// What became of an observation without news: the same was seen before, or other figures are kept, or its cluster was
-/// due to be judged, which happens once a second whatever is seen.
+/// Observations without output, by path: identical to the previous one, with new values to store, or coinciding with
+/// the cluster's once-a-second evaluation.
 #[derive(Default, Serialize)]
-struct Quiet {
-    same: Allocating,
-    kept: Allocating,
-    judged: Allocating,
+struct QuietPathCounts {
+    same: AllocationCounter,
+    #[serde(rename = "kept")]
+    stored: AllocationCounter,
+    #[serde(rename = "judged")]
+    evaluated: AllocationCounter,
 }
 
-/// How many there were, how many took anything from the allocator, and how often they did.
+/// The number of observations, how many of them allocated, and the total number of allocations.
 #[derive(Default, Serialize)]
-struct Allocating {
+struct AllocationCounter {
     observations: usize,
     that_allocate: usize,
     allocations: usize,
 }
 
-impl Allocating {
-    fn note(&mut self, allocations: usize) {
+impl AllocationCounter {
+    fn record(&mut self, allocations: usize) {
         self.observations += 1;
         self.that_allocate += usize::from(allocations > 0);
         self.allocations += allocations;
@@ -61,8 +62,8 @@ impl Allocating {
 
 fn main() -> ExitCode {
     match measure() {
-        Ok(measured) => {
-            println!("{}", serde_json::to_string(&measured).unwrap_or_default());
+        Ok(output) => {
+            println!("{}", serde_json::to_string(&output).unwrap_or_default());
             ExitCode::SUCCESS
         }
         Err(problems) => {
@@ -72,38 +73,38 @@ fn main() -> ExitCode {
     }
 }
 
-fn measure() -> Result<Measured, defib::yaml::YamlErrors> {
-    let (mut world, mut fleet) = world::begin()?;
-    let (mut measured, mut seen) = (Measured::default(), BTreeMap::new());
-    for second in 1..=WARM_S + COUNTED_S {
-        for (at, event) in world.until(MonotonicTime(0) + Duration::from_secs(second)) {
+fn measure() -> Result<AllocationOutput, defib::yaml::YamlErrors> {
+    let (mut world, mut fleet) = world::setup()?;
+    let (mut output, mut last_outcomes) = (AllocationOutput::default(), BTreeMap::new());
+    for second in 1..=WARMUP_S + COUNTED_S {
+        for (at, event) in world.events_until(MonotonicTime(0) + Duration::from_secs(second)) {
             let now = world::now(at);
-            let same = repeats(&mut seen, &event);
-            let counted = Region::new(COUNTED);
+            let same = is_repeat(&mut last_outcomes, &event);
+            let region = Region::new(ALLOCATOR);
             fleet.handle(event, now);
             let due = fleet.wake_at().is_some_and(|wake| wake <= at);
-            let news = world::poll(&mut fleet, now);
-            let taken = counted.change();
-            if second > WARM_S && !news {
+            let has_output = world::poll_until_idle(&mut fleet, now);
+            let stats = region.change();
+            if second > WARMUP_S && !has_output {
                 let path = match (due, same) {
-                    (true, _) => &mut measured.quiet.judged,
-                    (false, true) => &mut measured.quiet.same,
-                    (false, false) => &mut measured.quiet.kept,
+                    (true, _) => &mut output.quiet.evaluated,
+                    (false, true) => &mut output.quiet.same,
+                    (false, false) => &mut output.quiet.stored,
                 };
-                path.note(taken.allocations + taken.reallocations);
+                path.record(stats.allocations + stats.reallocations);
             }
         }
     }
-    // What it held is what its end gives back.
-    let end = Region::new(COUNTED);
+    // The engine's heap is what dropping it frees.
+    let end = Region::new(ALLOCATOR);
     drop(fleet);
-    measured.heap_bytes = end.change().bytes_deallocated;
-    Ok(measured)
+    output.heap_bytes = end.change().bytes_deallocated;
+    Ok(output)
 }
 
-/// Whether an observation shows what the one before it showed.
-fn repeats(seen: &mut BTreeMap<(ProbeTarget, ProbeKind), ProbeOutcome>, event: &EngineEvent) -> bool {
+/// Whether an observation has the same outcome as the previous one.
+fn is_repeat(last_outcomes: &mut BTreeMap<(ProbeTarget, ProbeKind), ProbeOutcome>, event: &EngineEvent) -> bool {
     let EngineEvent::Observed(observation) = event else { return false };
-    let before = seen.insert((observation.target.clone(), observation.kind), observation.outcome.clone());
-    before.is_some_and(|before| before == observation.outcome)
+    let previous = last_outcomes.insert((observation.target.clone(), observation.kind), observation.outcome.clone());
+    previous.is_some_and(|previous| previous == observation.outcome)
 }

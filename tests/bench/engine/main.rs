@@ -1,11 +1,10 @@
-//! How long the engine alone takes: 500 clusters of three nodes, well, each asked at every probe's own cadence, in
-//! virtual time.
+//! Times the engine alone: 500 healthy clusters of three nodes, each probed at the regular intervals, in virtual time.
 //!
-//! The observations are the model's (`defib_model`), made while no clock is looked at; what is measured is real: how
-//! long it takes to fold one in, how long to judge a cluster again, and how long to find that none is due, which is
-//! what most observations come to. A poll that judges is told apart from one that does not before its clock runs. No
-//! probe, no socket, no journal. It prints one JSON object, which `defib-bench` reads. Left out: what it takes from the
-//! allocator, which `defib-bench-allocations` counts: who counts is slower at just what is timed here.
+//! The observations come from the model (`defib_model`) and are generated outside the timed sections. Measured in real
+//! time: ingesting one observation, evaluating a cluster, and finding that no cluster is due, which is the most common
+//! case. Whether a poll will evaluate is determined before its timer starts. There are no probes, sockets or journal.
+//! Prints one JSON object, which `defib-bench` reads. Allocations are counted separately by `defib-bench-allocations`,
+//! because counting slows down what is timed here.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
 mod world;
@@ -15,53 +14,57 @@ use std::time::{Duration, Instant};
 
 use defib_engine::time::MonotonicTime;
 use serde::Serialize;
-use world::{CLUSTERS, WARM_S};
+use world::{CLUSTERS, WARMUP_S};
 
 /// Virtual seconds timed; each is a sample.
 const MEASURED_S: u64 = 20;
 
-/// What is printed; every list has a value for each virtual second.
+/// The JSON output. Every list has one value per virtual second.
 #[derive(Default, Serialize)]
-struct Measured {
+struct TimingOutput {
     clusters: usize,
     observations: usize,
-    /// Clusters that were judged again.
-    judged: usize,
+    /// The number of cluster evaluations.
+    #[serde(rename = "judged")]
+    evaluations: usize,
     /// Polls that found none due.
     idle: usize,
-    /// Nanoseconds to fold one observation in.
-    fold_ns: Vec<f64>,
-    /// Nanoseconds to judge one cluster again.
-    judge_ns: Vec<f64>,
-    /// Nanoseconds of a poll that judges none.
+    /// Nanoseconds to ingest one observation.
+    #[serde(rename = "fold_ns")]
+    ingest_ns: Vec<f64>,
+    /// Nanoseconds to evaluate one cluster.
+    #[serde(rename = "judge_ns")]
+    evaluate_ns: Vec<f64>,
+    /// Nanoseconds for a poll that evaluates no cluster.
     idle_ns: Vec<f64>,
     /// Percent of a core, all three together.
-    share: Vec<f64>,
+    #[serde(rename = "share")]
+    cpu_percent: Vec<f64>,
 }
 
-/// How long something took, and how often it was done.
+/// The total duration and count of an operation.
 #[derive(Default)]
-struct Timed {
+struct OperationTimer {
     took: Duration,
-    times: usize,
+    count: usize,
 }
 
-impl Timed {
-    fn note(&mut self, took: Duration, times: usize) {
+impl OperationTimer {
+    fn record(&mut self, took: Duration, count: usize) {
         self.took += took;
-        self.times += times;
+        self.count += count;
     }
 
-    /// None where it was never done: nothing is known then.
-    fn each_ns(&self) -> Option<f64> {
-        (self.times > 0).then(|| self.took.as_secs_f64() * 1e9 / self.times as f64)
+    /// Returns the mean duration, or `None` if the operation never ran.
+    fn mean_ns(&self) -> Option<f64> {
+        (self.count > 0).then(|| self.took.as_secs_f64() * 1e9 / self.count as f64)
     }
 }
 
 fn main() -> ExitCode {
     match measure() {
-        Ok(measured) => {
-            println!("{}", serde_json::to_string(&measured).unwrap_or_default());
+        Ok(output) => {
+            println!("{}", serde_json::to_string(&output).unwrap_or_default());
             ExitCode::SUCCESS
         }
         Err(problems) => {
@@ -71,32 +74,33 @@ fn main() -> ExitCode {
     }
 }
 
-fn measure() -> Result<Measured, defib::yaml::YamlErrors> {
-    let (mut world, mut fleet) = world::begin()?;
-    let mut measured = Measured { clusters: CLUSTERS, ..Measured::default() };
-    for second in 1..=WARM_S + MEASURED_S {
-        let events = world.until(MonotonicTime(0) + Duration::from_secs(second));
-        let (mut folding, mut judging, mut idling) = (Timed::default(), Timed::default(), Timed::default());
+fn measure() -> Result<TimingOutput, defib::yaml::YamlErrors> {
+    let (mut world, mut fleet) = world::setup()?;
+    let mut output = TimingOutput { clusters: CLUSTERS, ..TimingOutput::default() };
+    for second in 1..=WARMUP_S + MEASURED_S {
+        let events = world.events_until(MonotonicTime(0) + Duration::from_secs(second));
+        let (mut ingesting, mut evaluating, mut idling) =
+            (OperationTimer::default(), OperationTimer::default(), OperationTimer::default());
         for (at, event) in events {
             let now = world::now(at);
             let began = Instant::now();
             fleet.handle(event, now);
-            folding.note(began.elapsed(), 1);
+            ingesting.record(began.elapsed(), 1);
             let due = fleet.due_clusters(now).count();
             let began = Instant::now();
-            world::poll(&mut fleet, now);
+            world::poll_until_idle(&mut fleet, now);
             let took = began.elapsed();
-            if due > 0 { judging.note(took, due) } else { idling.note(took, 1) }
+            if due > 0 { evaluating.record(took, due) } else { idling.record(took, 1) }
         }
-        if second > WARM_S {
-            measured.observations += folding.times;
-            measured.judged += judging.times;
-            measured.idle += idling.times;
-            measured.fold_ns.extend(folding.each_ns());
-            measured.judge_ns.extend(judging.each_ns());
-            measured.idle_ns.extend(idling.each_ns());
-            measured.share.push((folding.took + judging.took + idling.took).as_secs_f64() * 100.0);
+        if second > WARMUP_S {
+            output.observations += ingesting.count;
+            output.evaluations += evaluating.count;
+            output.idle += idling.count;
+            output.ingest_ns.extend(ingesting.mean_ns());
+            output.evaluate_ns.extend(evaluating.mean_ns());
+            output.idle_ns.extend(idling.mean_ns());
+            output.cpu_percent.push((ingesting.took + evaluating.took + idling.took).as_secs_f64() * 100.0);
         }
     }
-    Ok(measured)
+    Ok(output)
 }

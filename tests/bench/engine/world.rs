@@ -1,6 +1,6 @@
-//! The world around the engine: many clusters that are all well, and see the same model.
+//! The environment of the engine benchmarks: many healthy clusters that share one model.
 //!
-//! Rounds come as the daemon's own schedule gives them, so no two clusters are asked in step.
+//! Probes follow the daemon's own schedule, so no two clusters are probed in lockstep.
 
 use std::collections::BTreeSet;
 
@@ -15,41 +15,43 @@ use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_model::ClusterModel;
 use defib_model::vip::VipMode;
 
-/// Design §16 counts so many.
+/// The number from design §16.
 pub(crate) const CLUSTERS: usize = 500;
-/// Virtual time until windows and latches have what they need.
-pub(crate) const WARM_S: u64 = 60;
-/// In every cluster.
+/// Virtual seconds until windows and debouncers are filled.
+pub(crate) const WARMUP_S: u64 = 60;
+/// The nodes of every cluster.
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
-/// The wall clock at the beginning; any would do.
-const BEGINS: UnixMs = UnixMs(1_771_286_400_000);
-/// For the model's chance and the rounds'.
+/// An arbitrary wall-clock start time.
+const START_TIME: UnixMs = UnixMs(1_771_286_400_000);
+/// Seeds the model and the schedule.
 const SEED: u64 = 1;
-/// Both clocks.
 pub(crate) fn now(at: MonotonicTime) -> ClockReading {
-    ClockReading { mono: at, wall: BEGINS.after(at.since(MonotonicTime(0))) }
+    ClockReading { mono: at, wall: START_TIME.after(at.since(MonotonicTime(0))) }
 }
 
-/// The clusters' world and the engine before anything was seen, with the shipped playbooks.
-pub(crate) fn begin() -> Result<(World, FleetEngine), defib::yaml::YamlErrors> {
+/// Creates the environment and a fresh engine with the shipped playbooks.
+pub(crate) fn setup() -> Result<(BenchEnvironment, FleetEngine), defib::yaml::YamlErrors> {
     let settings = settings(CLUSTERS, defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)?);
-    Ok((World::of(&settings), FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0)))))
+    Ok((
+        BenchEnvironment::new(&settings),
+        FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0))),
+    ))
 }
 
-/// Polls until the engine has nothing more to say; whether it said anything.
-pub(crate) fn poll(fleet: &mut FleetEngine, now: ClockReading) -> bool {
-    let mut news = false;
+/// Polls until the engine has no more output. Returns whether it had any.
+pub(crate) fn poll_until_idle(fleet: &mut FleetEngine, now: ClockReading) -> bool {
+    let mut has_output = false;
     while let Some(ready) = fleet.poll(now) {
-        news = true;
+        has_output = true;
         if let Some(batch) = ready.batch {
             let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
             fleet.handle(stored, now);
         }
     }
-    news
+    has_output
 }
 
-/// So many clusters with every source, in mode act, nothing armed.
+/// Builds settings for this many clusters with every source, in mode `act`, with no playbook allowed.
 fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
@@ -65,47 +67,47 @@ fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
     }
 }
 
-/// Who is asked when, and what they say.
-pub(crate) struct World {
+/// The probe schedule and the model that answers it.
+pub(crate) struct BenchEnvironment {
     model: ClusterModel,
-    asked: Vec<(ProbeTarget, ProbeKind)>,
+    probes: Vec<(ProbeTarget, ProbeKind)>,
     schedule: ProbeSchedule,
 }
 
-impl World {
-    /// Every kind of probe for everything that the settings name.
-    fn of(settings: &FleetSettings) -> World {
-        let mut asked = Vec::new();
-        for (cluster, known) in &settings.clusters {
-            for &kind in &known.enabled_probes {
-                asked.extend(kind.targets(cluster, &known.nodes).into_iter().map(|target| (target, kind)));
+impl BenchEnvironment {
+    /// Schedules every probe kind for every target in the settings.
+    fn new(settings: &FleetSettings) -> BenchEnvironment {
+        let mut probes = Vec::new();
+        for (cluster, cluster_settings) in &settings.clusters {
+            for &kind in &cluster_settings.enabled_probes {
+                probes.extend(kind.targets(cluster, &cluster_settings.nodes).into_iter().map(|target| (target, kind)));
             }
         }
-        let every = asked.iter().map(|(_, kind)| kind.interval()).collect();
-        let schedule = ProbeSchedule::new(every, SEED, MonotonicTime(0));
-        World { model: ClusterModel::healthy(NODES.len() as u64, VipMode::Talos, SEED), asked, schedule }
+        let intervals = probes.iter().map(|(_, kind)| kind.interval()).collect();
+        let schedule = ProbeSchedule::new(intervals, SEED, MonotonicTime(0));
+        BenchEnvironment { model: ClusterModel::healthy(NODES.len() as u64, VipMode::Talos, SEED), probes, schedule }
     }
 
-    /// What is seen until then, each with when, in order.
-    pub(crate) fn until(&mut self, end: MonotonicTime) -> Vec<(MonotonicTime, EngineEvent)> {
-        let mut seen = Vec::new();
+    /// Returns the observations up to `end` with their times, in order.
+    pub(crate) fn events_until(&mut self, end: MonotonicTime) -> Vec<(MonotonicTime, EngineEvent)> {
+        let mut events = Vec::new();
         while let Some(due) = self.schedule.next_due().filter(|due| *due < end) {
             let Some(index) = self.schedule.take_due(due) else { break };
-            let (target, kind) = &self.asked[index];
+            let (target, kind) = &self.probes[index];
             self.model.advance(due);
-            let (after, answer) = self.model.probe(target, *kind);
-            let at = due + after;
+            let (latency, outcome) = self.model.probe(target, *kind);
+            let at = due + latency;
             let observation = Observation {
                 target: target.clone(),
                 path: kind.spec().path,
                 kind: *kind,
                 sent_at: due,
                 finished_at: at,
-                outcome: answer,
+                outcome,
             };
-            seen.push((at, EngineEvent::Observed(observation)));
+            events.push((at, EngineEvent::Observed(observation)));
         }
-        seen.sort_by_key(|(at, _)| *at);
-        seen
+        events.sort_by_key(|(at, _)| *at);
+        events
     }
 }

@@ -1,330 +1,345 @@
-//! How long until a fault is a confirmed finding: on three real etcds and three real API servers without kubelets.
+//! Measures the time from a fault to its confirmed finding, on three real etcds and three real API servers without
+//! kubelets.
 //!
-//! A round makes one fault, or two that have nothing to do with each other, waits for the findings, mends, waits until
-//! nothing is open any more, and then for a random part of a second: faults fall anywhere between two probes. A finding
-//! that does not come within [`FOUND_DEADLINE`] counts with that time. Left out: recovery, which the drills judge.
+//! A round injects one fault or two unrelated ones, waits for the findings, heals the faults, waits until nothing is
+//! open, and then sleeps a random fraction of a second so that faults fall anywhere between two probes. A finding that
+//! does not appear within [`DETECTION_DEADLINE`] counts as that time. Recovery is covered by the drills.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use defib_lab::layout::{DEVICE, Node, Part, Place, VIP};
-use defib_lab::{Fault, Lab, UpOptions};
+use defib_lab::layout::{LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
+use defib_lab::{Lab, LabFault, LabUpOptions};
 
-use crate::daemon::{Daemon, Event, Findings, now_ms, write_config};
-use crate::figure::{Figure, Goal};
-use crate::trouble::{Trouble, wait};
+use crate::daemon::{DaemonProcess, FindingEvent, FindingReader, now_ms, write_config};
+use crate::error::{BenchError, poll_until};
+use crate::measurement::{Measurement, MeasurementGoal};
 
-/// A fault that is not found by then counts as found then.
-const FOUND_DEADLINE: Duration = Duration::from_secs(10);
-/// For everything to be well again after a round.
+/// An undetected fault counts as detected at this time.
+const DETECTION_DEADLINE: Duration = Duration::from_secs(10);
+/// How long all findings may take to clear after a round.
 const CLEAR_DEADLINE: Duration = Duration::from_secs(90);
-/// At the start, and at least between two rounds: every probe has been asked again.
-const SETTLE: Duration = Duration::from_millis(1_200);
-/// Between two looks at the journal.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Between two kinds of faults, and between two deaths of an API server, which returns within six: a target is looked
-/// at closely three times in ten seconds at most, and what the last faults took of that is no figure of the next ones.
-const APART: Duration = Duration::from_secs(11);
-/// Rounds of API servers' deaths, each about 14 s, between two that show the route.
+/// The minimum pause at the start and between rounds, so that every probe is repeated.
+const SETTLE_TIME: Duration = Duration::from_millis(1_200);
+/// The interval between reads of the journal.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause between kinds of fault, and between kills of an API server, which returns within six seconds. A target
+/// gets at most three bursts in ten seconds, and earlier faults must not use up those of the next.
+const BURST_COOLDOWN: Duration = Duration::from_secs(11);
+/// The route is measured in one of this many API server kill rounds, each about 14 s.
 const ROUTE_EVERY: usize = 3;
-/// Who carries the virtual address: a node whose API server no round kills.
-const HOLDER: Node = Node::Cp3;
+/// The node that holds the VIP. No round kills its API server.
+const VIP_HOLDER: LabNode = LabNode::Cp3;
 
-/// What is broken.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Blow {
-    EtcdDeath(Node),
-    ApiDeath(Node),
-    EtcdSilence(Node),
-    ApiSilence(Node),
-    CutOff(Node),
+enum InjectedFault {
+    EtcdKill(LabNode),
+    ApiKill(LabNode),
+    EtcdHang(LabNode),
+    ApiHang(LabNode),
+    CutOff(LabNode),
     VipLoss,
 }
 
-impl Blow {
-    /// Whose finding it must be, and which ones count.
+impl InjectedFault {
+    /// Returns the expected finding's scope and the accepted names.
     fn expected(self) -> (&'static str, &'static [&'static str]) {
         match self {
-            Self::EtcdDeath(node) => (node.name(), &["etcd-member-down"]),
-            Self::ApiDeath(node) => (node.name(), &["apiserver-down"]),
-            Self::EtcdSilence(node) => (node.name(), &["etcd-member-hung"]),
-            Self::ApiSilence(node) => (node.name(), &["apiserver-hung", "apiserver-down", "apiserver-not-ready"]),
+            Self::EtcdKill(node) => (node.name(), &["etcd-member-down"]),
+            Self::ApiKill(node) => (node.name(), &["apiserver-down"]),
+            Self::EtcdHang(node) => (node.name(), &["etcd-member-hung"]),
+            Self::ApiHang(node) => (node.name(), &["apiserver-hung", "apiserver-down", "apiserver-not-ready"]),
             Self::CutOff(node) => (node.name(), &["machine-unreachable"]),
             Self::VipLoss => ("cluster", &["vip-lost"]),
         }
     }
 
-    fn matches(self, event: &Event) -> bool {
+    fn matches(self, event: &FindingEvent) -> bool {
         let (scope, names) = self.expected();
         event.raised && event.scope == scope && names.contains(&event.name.as_str())
     }
 
-    fn strike(self, lab: &Lab) -> Result<(), Trouble> {
+    fn inject(self, lab: &Lab) -> Result<(), BenchError> {
         match self {
-            Self::EtcdDeath(node) => lab.break_(Fault::Kill(node, Part::Etcd))?,
-            Self::ApiDeath(node) => lab.break_(Fault::Kill(node, Part::KubeApiserver))?,
-            Self::EtcdSilence(node) => lab.break_(Fault::Hang(node, Some(Part::Etcd)))?,
-            Self::ApiSilence(node) => lab.break_(Fault::Hang(node, Some(Part::KubeApiserver)))?,
-            Self::CutOff(node) => lab.break_(Fault::Freeze(node))?,
-            Self::VipLoss => address(lab, "del")?,
+            Self::EtcdKill(node) => lab.inject_fault(LabFault::Kill(node, LabComponent::Etcd))?,
+            Self::ApiKill(node) => lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver))?,
+            Self::EtcdHang(node) => lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?,
+            Self::ApiHang(node) => lab.inject_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
+            Self::CutOff(node) => lab.inject_fault(LabFault::Freeze(node))?,
+            Self::VipLoss => set_vip(lab, "del")?,
         }
         Ok(())
     }
 
-    fn mend(self, lab: &Lab) -> Result<(), Trouble> {
+    fn heal(self, lab: &Lab) -> Result<(), BenchError> {
         match self {
-            Self::EtcdDeath(node) => lab.start_bare(node, Part::Etcd)?,
-            Self::ApiDeath(node) => lab.start_bare(node, Part::KubeApiserver)?,
-            Self::EtcdSilence(node) => lab.mend(Fault::Hang(node, Some(Part::Etcd)))?,
-            Self::ApiSilence(node) => lab.mend(Fault::Hang(node, Some(Part::KubeApiserver)))?,
-            Self::CutOff(node) => lab.mend(Fault::Freeze(node))?,
-            Self::VipLoss => address(lab, "replace")?,
+            Self::EtcdKill(node) => lab.start_bare(node, LabComponent::Etcd)?,
+            Self::ApiKill(node) => lab.start_bare(node, LabComponent::KubeApiserver)?,
+            Self::EtcdHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?,
+            Self::ApiHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
+            Self::CutOff(node) => lab.remove_fault(LabFault::Freeze(node))?,
+            Self::VipLoss => set_vip(lab, "replace")?,
         }
         Ok(())
     }
 }
 
-/// Puts the virtual address on its holder and tells the neighbours, or takes it away.
-fn address(lab: &Lab, verb: &str) -> Result<(), Trouble> {
+/// Adds the VIP to its holder and announces it by ARP, or removes it.
+fn set_vip(lab: &Lab, verb: &str) -> Result<(), BenchError> {
     let address = VIP.to_string();
     let prefix = format!("{address}/32");
     let run = |line: &[&str]| {
-        let status = lab.command_in(Place::Node(HOLDER), &[]).args(line).stdout(std::process::Stdio::null()).status();
+        let status =
+            lab.command_in(LabNamespace::Node(VIP_HOLDER), &[]).args(line).stdout(std::process::Stdio::null()).status();
         match status {
             Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(Trouble::Program { program: line.join(" "), how: format!("ended with {status}") }),
-            Err(source) => Err(Trouble::Program { program: line.join(" "), how: format!("did not run: {source}") }),
+            Ok(status) => Err(BenchError::Process { program: line.join(" "), problem: format!("ended with {status}") }),
+            Err(source) => {
+                Err(BenchError::Process { program: line.join(" "), problem: format!("did not run: {source}") })
+            }
         }
     };
-    run(&["ip", "address", verb, &prefix, "dev", DEVICE])?;
+    run(&["ip", "address", verb, &prefix, "dev", NETWORK_DEVICE])?;
     if verb == "replace" {
-        run(&["arping", "-q", "-U", "-c", "1", "-I", DEVICE, &address])?;
+        run(&["arping", "-q", "-U", "-c", "1", "-I", NETWORK_DEVICE, &address])?;
     }
     Ok(())
 }
 
-/// One blow of a round, and when it was found, in milliseconds after it.
-struct Found {
-    blow: Blow,
+/// One injected fault and its detection time in milliseconds.
+struct Detection {
+    fault: InjectedFault,
     after_ms: f64,
     name: Option<String>,
-    /// For a lost VIP: when the route led around it.
+    /// For a lost VIP, the time until the route bypassed it.
     route_ms: Option<f64>,
 }
 
-/// Whether a blow belongs to a figure.
-type OfBlow = fn(&Blow) -> bool;
+/// Selects the faults that belong to a measurement.
+type FaultFilter = fn(&InjectedFault) -> bool;
 
-/// A figure's samples, and the names of what was found.
+/// The samples of one measurement, and the names of the findings.
 #[derive(Default)]
-struct Series {
+struct DetectionSeries {
     samples: Vec<f64>,
     names: BTreeSet<String>,
     missed: usize,
 }
 
 /// The kinds of fault, each of which can be measured alone.
-pub(crate) const KINDS: [&str; 4] = ["etcd-death", "apiserver-death", "silence", "cut-off"];
+pub(crate) const FAULT_KINDS: [&str; 4] = ["etcd-death", "apiserver-death", "silence", "cut-off"];
 
-/// Everything that is measured on a bare lab, or one of [`KINDS`]; `rounds` samples of each. Tells `say` how it goes.
-pub(crate) fn measure(rounds: usize, only: Option<&str>, say: fn(&str)) -> Result<Vec<Figure>, Trouble> {
-    say("raises three etcds and three API servers, without kubelets");
-    let lab = Lab::up_bare(&UpOptions::default())?;
-    let measured = on(&lab, rounds, only, say);
+/// Measures all of [`FAULT_KINDS`], or one, on a bare lab with `rounds` samples each. Reports progress to `progress`.
+pub(crate) fn measure(rounds: usize, only: Option<&str>, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+    progress("raises three etcds and three API servers, without kubelets");
+    let lab = Lab::up_bare(&LabUpOptions::default())?;
+    let measured = measure_on(&lab, rounds, only, progress);
     let down = lab.down();
-    let figures = measured?;
+    let measurements = measured?;
     down?;
-    Ok(figures)
+    Ok(measurements)
 }
 
-fn on(lab: &Lab, rounds: usize, only: Option<&str>, say: fn(&str)) -> Result<Vec<Figure>, Trouble> {
-    address(lab, "replace")?;
-    let mut bench = Bench { lab, watch: None, found: Vec::new(), dice: now_ms().unsigned_abs() };
+fn measure_on(
+    lab: &Lab,
+    rounds: usize,
+    only: Option<&str>,
+    progress: fn(&str),
+) -> Result<Vec<Measurement>, BenchError> {
+    set_vip(lab, "replace")?;
+    let mut bench = DetectionBench { lab, session: None, detections: Vec::new(), rng_state: now_ms().unsigned_abs() };
     bench.await_clear()?;
 
-    let node = |round: usize| Node::ALL[round % Node::ALL.len()];
+    let node = |round: usize| LabNode::CONTROL_PLANES[round % LabNode::CONTROL_PLANES.len()];
     let mut first = true;
-    for kind in KINDS.into_iter().filter(|kind| only.is_none_or(|only| only == *kind)) {
+    for kind in FAULT_KINDS.into_iter().filter(|kind| only.is_none_or(|only| only == *kind)) {
         if !std::mem::take(&mut first) {
-            std::thread::sleep(APART);
+            std::thread::sleep(BURST_COOLDOWN);
         }
         match kind {
             "etcd-death" => {
-                say(&format!("{rounds} deaths of an etcd, and with each a loss of the VIP"));
+                progress(&format!("{rounds} deaths of an etcd, and with each a loss of the VIP"));
                 for round in 0..rounds {
-                    bench.round(&[Blow::EtcdDeath(node(round)), Blow::VipLoss])?;
+                    bench.run_round(&[InjectedFault::EtcdKill(node(round)), InjectedFault::VipLoss])?;
                 }
             }
             "apiserver-death" => {
-                say(&format!("{rounds} deaths of an API server, two at a time"));
+                progress(&format!("{rounds} deaths of an API server, two at a time"));
                 for round in 0..rounds.div_ceil(2) {
                     let began = std::time::Instant::now();
-                    let mut blows = vec![Blow::ApiDeath(Node::Cp1), Blow::ApiDeath(Node::Cp2)];
-                    // The route goes back when the address has been well for 30 s, so only a loss now and then shows
-                    // it.
+                    let mut faults = vec![InjectedFault::ApiKill(LabNode::Cp1), InjectedFault::ApiKill(LabNode::Cp2)];
+                    // The route reverts only after the VIP has been healthy for 30 s, so only an occasional loss can
+                    // measure it.
                     if round % ROUTE_EVERY == ROUTE_EVERY - 1 {
-                        blows.push(Blow::VipLoss);
+                        faults.push(InjectedFault::VipLoss);
                     }
-                    bench.round(&blows)?;
-                    std::thread::sleep(APART.saturating_sub(began.elapsed()));
+                    bench.run_round(&faults)?;
+                    std::thread::sleep(BURST_COOLDOWN.saturating_sub(began.elapsed()));
                 }
             }
             "silence" => {
-                say(&format!("{rounds} silences of an etcd, and of another node's API server"));
+                progress(&format!("{rounds} silences of an etcd, and of another node's API server"));
                 for round in 0..rounds {
-                    bench.round(&[Blow::EtcdSilence(node(round)), Blow::ApiSilence(node(round + 1))])?;
+                    bench
+                        .run_round(&[InjectedFault::EtcdHang(node(round)), InjectedFault::ApiHang(node(round + 1))])?;
                 }
             }
             _ => {
-                say(&format!("{rounds} machines frozen and cut off"));
+                progress(&format!("{rounds} machines frozen and cut off"));
                 for round in 0..rounds {
-                    bench.round(&[Blow::CutOff([Node::Cp1, Node::Cp2][round % 2])])?;
+                    bench.run_round(&[InjectedFault::CutOff([LabNode::Cp1, LabNode::Cp2][round % 2])])?;
                 }
             }
         }
     }
-    Ok(bench.figures())
+    Ok(bench.measurements())
 }
 
-struct Bench<'a> {
+struct DetectionBench<'a> {
     lab: &'a Lab,
-    watch: Option<Watch>,
-    found: Vec<Found>,
-    dice: u64,
+    session: Option<DaemonSession>,
+    detections: Vec<Detection>,
+    rng_state: u64,
 }
 
-/// One process of defib, with a journal of its own.
-struct Watch {
-    daemon: Daemon,
-    findings: Findings,
+/// One defib process with its own journal.
+struct DaemonSession {
+    daemon: DaemonProcess,
+    findings: FindingReader,
 }
 
-impl Watch {
-    fn start(lab: &Lab) -> Result<Watch, Trouble> {
-        let run = lab.layout().run();
+impl DaemonSession {
+    fn start(lab: &Lab) -> Result<DaemonSession, BenchError> {
+        let run = lab.layout().run_dir();
         let journal = run.join("bench-journal");
         // The first time there is nothing to remove.
         let _ = (std::fs::remove_dir_all(&journal), std::fs::remove_file(journal.with_extension("mark")));
-        let mut daemon = Daemon::start(lab, &write_config(lab.layout())?, &run.join("bench-defib.log"))?;
-        let findings = Findings::await_journal(&journal, &mut daemon)?;
-        std::thread::sleep(SETTLE * 4);
-        Ok(Watch { daemon, findings })
+        let mut daemon = DaemonProcess::start(lab, &write_config(lab.layout())?, &run.join("bench-defib.log"))?;
+        let findings = FindingReader::await_journal(&journal, &mut daemon)?;
+        std::thread::sleep(SETTLE_TIME * 4);
+        Ok(DaemonSession { daemon, findings })
     }
 }
 
-impl Bench<'_> {
-    /// What was written since the last look. defib is started if it does not run.
-    fn look(&mut self) -> Result<Vec<Event>, Trouble> {
-        let watch = match &mut self.watch {
-            Some(watch) => watch,
-            None => self.watch.insert(Watch::start(self.lab)?),
+impl DetectionBench<'_> {
+    /// Returns the events written since the last call. Starts defib if it is not running.
+    fn read_new_events(&mut self) -> Result<Vec<FindingEvent>, BenchError> {
+        let session = match &mut self.session {
+            Some(session) => session,
+            None => self.session.insert(DaemonSession::start(self.lab)?),
         };
-        watch.daemon.check()?;
-        watch.findings.look()
+        session.daemon.check_running()?;
+        session.findings.read_new_events()
     }
 
-    fn round(&mut self, blows: &[Blow]) -> Result<(), Trouble> {
-        std::thread::sleep(SETTLE + self.phase());
-        self.look()?;
-        let mut struck = Vec::new();
-        for blow in blows {
+    fn run_round(&mut self, faults: &[InjectedFault]) -> Result<(), BenchError> {
+        std::thread::sleep(SETTLE_TIME + self.jitter());
+        self.read_new_events()?;
+        let mut injected = Vec::new();
+        for fault in faults {
             let at_ms = now_ms();
-            blow.strike(self.lab)?;
-            struck.push((*blow, at_ms));
+            fault.inject(self.lab)?;
+            injected.push((*fault, at_ms));
         }
-        let mut found: Vec<Found> = Vec::new();
-        let mut events: Vec<Event> = Vec::new();
-        let all = wait("a finding", FOUND_DEADLINE, LOOK_EVERY, || {
-            events.extend(self.look()?);
-            let seen = |(blow, _): &(Blow, i64)| events.iter().any(|event| blow.matches(event));
-            Ok(struck.iter().all(seen).then_some(()))
+        let mut detections: Vec<Detection> = Vec::new();
+        let mut events: Vec<FindingEvent> = Vec::new();
+        let result = poll_until("a finding", DETECTION_DEADLINE, POLL_INTERVAL, || {
+            events.extend(self.read_new_events()?);
+            let is_detected = |(fault, _): &(InjectedFault, i64)| events.iter().any(|event| fault.matches(event));
+            Ok(injected.iter().all(is_detected).then_some(()))
         });
-        match all {
-            Ok(()) | Err(Trouble::Late { .. }) => {}
-            Err(trouble) => return Err(trouble),
+        match result {
+            Ok(()) | Err(BenchError::Timeout { .. }) => {}
+            Err(error) => return Err(error),
         }
-        for (blow, at_ms) in struck {
-            let event = events.iter().find(|event| blow.matches(event) && event.at_ms >= at_ms);
-            let after_ms = event.map_or(FOUND_DEADLINE.as_secs_f64() * 1_000.0, |event| since(event, at_ms));
+        for (fault, at_ms) in injected {
+            let event = events.iter().find(|event| fault.matches(event) && event.at_ms >= at_ms);
+            let after_ms = event.map_or(DETECTION_DEADLINE.as_secs_f64() * 1_000.0, |event| elapsed_ms(event, at_ms));
             let route = events.iter().find(|event| event.name == "route" && event.raised && event.at_ms >= at_ms);
-            let route_ms = route.filter(|_| blow == Blow::VipLoss).map(|event| since(event, at_ms));
-            found.push(Found { blow, after_ms, name: event.map(|event| event.name.clone()), route_ms });
+            let route_ms = route.filter(|_| fault == InjectedFault::VipLoss).map(|event| elapsed_ms(event, at_ms));
+            detections.push(Detection { fault, after_ms, name: event.map(|event| event.name.clone()), route_ms });
         }
-        self.found.extend(found);
-        for blow in blows {
-            blow.mend(self.lab)?;
+        self.detections.extend(detections);
+        for fault in faults {
+            fault.heal(self.lab)?;
         }
-        if blows.iter().any(|blow| matches!(blow, Blow::ApiDeath(_))) {
-            self.lab.await_ready(&Node::ALL)?;
+        if faults.iter().any(|fault| matches!(fault, InjectedFault::ApiKill(_))) {
+            self.lab.await_ready(&LabNode::CONTROL_PLANES)?;
         }
         self.await_clear()
     }
 
-    /// Waits until no finding is open that a fault may have raised. A fault that keeps returning stays open for half an
-    /// hour, so then another defib takes over.
-    fn await_clear(&mut self) -> Result<(), Trouble> {
+    /// Waits until no finding that a fault may have raised is open. A recurring finding stays open for half an hour, so
+    /// defib is replaced by a new process then.
+    fn await_clear(&mut self) -> Result<(), BenchError> {
         let mut open = Vec::new();
-        let clear = wait("every finding to be cleared", CLEAR_DEADLINE, LOOK_EVERY, || {
-            self.watch.take_if(|watch| watch.findings.tired);
-            self.look()?;
-            open = self.watch.iter().flat_map(|watch| watch.findings.open()).collect();
+        let clear = poll_until("every finding to be cleared", CLEAR_DEADLINE, POLL_INTERVAL, || {
+            self.session.take_if(|session| session.findings.is_flapping);
+            self.read_new_events()?;
+            open = self.session.iter().flat_map(|session| session.findings.open_findings()).collect();
             Ok(open.is_empty().then_some(()))
         });
-        clear.map_err(|trouble| match trouble {
-            Trouble::Late { what, waited } => {
-                Trouble::Late { what: format!("{what}; open are {}", open.join(", ")), waited }
+        clear.map_err(|error| match error {
+            BenchError::Timeout { label, waited } => {
+                BenchError::Timeout { label: format!("{label}; open are {}", open.join(", ")), waited }
             }
-            other => other,
+            error => error,
         })
     }
 
-    /// Up to a second, another one each time: xorshift.
-    fn phase(&mut self) -> Duration {
-        self.dice ^= self.dice << 13;
-        self.dice ^= self.dice >> 7;
-        self.dice ^= self.dice << 17;
-        Duration::from_millis(self.dice % 1_000)
+    /// Returns a pseudo-random delay below one second (xorshift).
+    fn jitter(&mut self) -> Duration {
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
+        Duration::from_millis(self.rng_state % 1_000)
     }
 
-    fn figures(&self) -> Vec<Figure> {
-        let death = Some(Goal::P99(500.0));
-        let silence = Some(Goal::P99(3_000.0));
-        let series: [(&str, Option<Goal>, OfBlow); 6] = [
-            ("death of an etcd -> finding", death, |blow| matches!(blow, Blow::EtcdDeath(_))),
-            ("death of an API server -> finding", death, |blow| matches!(blow, Blow::ApiDeath(_))),
-            ("silence of an etcd -> finding", silence, |blow| matches!(blow, Blow::EtcdSilence(_))),
-            ("silence of an API server -> finding", silence, |blow| matches!(blow, Blow::ApiSilence(_))),
-            ("machine frozen and cut off -> finding", silence, |blow| matches!(blow, Blow::CutOff(_))),
-            ("VIP lost -> finding", silence, |blow| *blow == Blow::VipLoss),
+    fn measurements(&self) -> Vec<Measurement> {
+        let kill_goal = Some(MeasurementGoal::P99(500.0));
+        let hang_goal = Some(MeasurementGoal::P99(3_000.0));
+        let series: [(&str, Option<MeasurementGoal>, FaultFilter); 6] = [
+            ("death of an etcd -> finding", kill_goal, |fault| matches!(fault, InjectedFault::EtcdKill(_))),
+            ("death of an API server -> finding", kill_goal, |fault| matches!(fault, InjectedFault::ApiKill(_))),
+            ("silence of an etcd -> finding", hang_goal, |fault| matches!(fault, InjectedFault::EtcdHang(_))),
+            ("silence of an API server -> finding", hang_goal, |fault| matches!(fault, InjectedFault::ApiHang(_))),
+            ("machine frozen and cut off -> finding", hang_goal, |fault| matches!(fault, InjectedFault::CutOff(_))),
+            ("VIP lost -> finding", hang_goal, |fault| *fault == InjectedFault::VipLoss),
         ];
-        let mut figures = Vec::new();
-        for (name, goal, of) in series {
-            let mut sum = Series::default();
-            for found in self.found.iter().filter(|found| of(&found.blow)) {
-                sum.samples.push(found.after_ms);
-                match &found.name {
-                    Some(name) => drop(sum.names.insert(name.clone())),
-                    None => sum.missed += 1,
+        let mut measurements = Vec::new();
+        for (name, goal, filter) in series {
+            let mut samples = DetectionSeries::default();
+            for detection in self.detections.iter().filter(|detection| filter(&detection.fault)) {
+                samples.samples.push(detection.after_ms);
+                match &detection.name {
+                    Some(name) => drop(samples.names.insert(name.clone())),
+                    None => samples.missed += 1,
                 }
             }
-            let mut notes: Vec<String> = sum.names.into_iter().collect();
-            if sum.missed > 0 {
-                notes.push(format!("{} not found within {} s", sum.missed, FOUND_DEADLINE.as_secs()));
+            let mut notes: Vec<String> = samples.names.into_iter().collect();
+            if samples.missed > 0 {
+                notes.push(format!("{} not found within {} s", samples.missed, DETECTION_DEADLINE.as_secs()));
             }
             let note = notes.join(", ");
-            figures.push(Figure::of(name, "ms", sum.samples, goal).noted(note));
+            measurements.push(Measurement::from_samples(name, "ms", samples.samples, goal).with_note(note));
         }
-        let lost = self.found.iter().filter(|found| found.blow == Blow::VipLoss);
-        let routes: Vec<f64> = lost.filter_map(|found| Some(found.route_ms? - found.after_ms)).collect();
+        let lost = self.detections.iter().filter(|detection| detection.fault == InjectedFault::VipLoss);
+        let routes: Vec<f64> = lost.filter_map(|detection| Some(detection.route_ms? - detection.after_ms)).collect();
         if !routes.is_empty() {
-            figures.push(Figure::of("VIP finding -> direct route", "ms", routes, Some(Goal::P99(1_000.0))));
+            measurements.push(Measurement::from_samples(
+                "VIP finding -> direct route",
+                "ms",
+                routes,
+                Some(MeasurementGoal::P99(1_000.0)),
+            ));
         }
-        figures
+        measurements
     }
 }
 
-fn since(event: &Event, at_ms: i64) -> f64 {
+fn elapsed_ms(event: &FindingEvent, at_ms: i64) -> f64 {
     let ms = event.at_ms.saturating_sub(at_ms).max(0);
-    // Below an hour: exact.
+    // Exact for durations below an hour.
     ms as f64
 }

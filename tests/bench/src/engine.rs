@@ -3,90 +3,106 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::figure::{Figure, Goal};
-use crate::trouble::Trouble;
+use crate::error::BenchError;
+use crate::measurement::{Measurement, MeasurementGoal};
 
-/// The program that looks at the clock.
-const TIMES: &str = "defib-bench-engine";
-/// The program that counts allocations; one of its own, for counting takes time.
-const COUNTS: &str = "defib-bench-allocations";
+/// The binary that measures time.
+const TIMING_BINARY: &str = "defib-bench-engine";
+/// The binary that counts allocations. Separate, because counting takes time.
+const ALLOCATION_BINARY: &str = "defib-bench-allocations";
 
-/// What the first prints.
+/// The output of [`TIMING_BINARY`].
 #[derive(Deserialize)]
-struct Timed {
+struct TimingReport {
     clusters: usize,
     observations: usize,
-    judged: usize,
+    #[serde(rename = "judged")]
+    evaluations: usize,
     idle: usize,
-    fold_ns: Vec<f64>,
-    judge_ns: Vec<f64>,
+    #[serde(rename = "fold_ns")]
+    ingest_ns: Vec<f64>,
+    #[serde(rename = "judge_ns")]
+    evaluate_ns: Vec<f64>,
     idle_ns: Vec<f64>,
-    share: Vec<f64>,
+    #[serde(rename = "share")]
+    cpu_percent: Vec<f64>,
 }
 
-/// What the second prints.
+/// The output of [`ALLOCATION_BINARY`].
 #[derive(Deserialize)]
-struct Counted {
+struct AllocationReport {
     heap_bytes: usize,
-    quiet: Quiet,
+    quiet: QuietPathReport,
 }
 
-/// Observations without news: the same was seen before, other figures are kept, their cluster was due to be judged.
+/// Observations without output: identical to the previous one, with new values to store, or coinciding with an
+/// evaluation.
 #[derive(Deserialize)]
-struct Quiet {
-    same: Allocating,
-    kept: Allocating,
-    judged: Allocating,
+struct QuietPathReport {
+    same: AllocationCounts,
+    #[serde(rename = "kept")]
+    stored: AllocationCounts,
+    #[serde(rename = "judged")]
+    evaluated: AllocationCounts,
 }
 
 #[derive(Deserialize)]
-struct Allocating {
+struct AllocationCounts {
     observations: usize,
     that_allocate: usize,
     allocations: usize,
 }
 
-impl Allocating {
-    fn figure(&self, name: &str, goal: Option<Goal>) -> Figure {
+impl AllocationCounts {
+    fn to_measurement(&self, name: &str, goal: Option<MeasurementGoal>) -> Measurement {
         let percent = 100.0 * self.that_allocate as f64 / self.observations.max(1) as f64;
         let each = self.allocations as f64 / self.that_allocate.max(1) as f64;
-        Figure::of(name, "%", vec![percent], goal)
-            .noted(format!("{} of {}; each of those {each:.0} times", self.that_allocate, self.observations))
+        Measurement::from_samples(name, "%", vec![percent], goal)
+            .with_note(format!("{} of {}; each of those {each:.0} times", self.that_allocate, self.observations))
     }
 }
 
-/// Runs both, one after the other, for about twenty seconds of a core each at most.
-pub(crate) fn measure(say: fn(&str)) -> Result<Vec<Figure>, Trouble> {
-    say("lets the engine judge 500 modelled clusters");
-    let Timed { clusters, observations, judged, idle, fold_ns, judge_ns, idle_ns, share } = printed(TIMES)?;
-    say("counts what that takes from the allocator");
-    let Counted { heap_bytes, quiet } = printed(COUNTS)?;
+/// Runs both binaries in turn. Each takes at most about twenty seconds of one core.
+pub(crate) fn measure(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+    progress("lets the engine judge 500 modelled clusters");
+    let TimingReport { clusters, observations, evaluations, idle, ingest_ns, evaluate_ns, idle_ns, cpu_percent } =
+        run_and_parse(TIMING_BINARY)?;
+    progress("counts what that takes from the allocator");
+    let AllocationReport { heap_bytes, quiet } = run_and_parse(ALLOCATION_BINARY)?;
     let means = "means of a virtual second";
     Ok(vec![
-        Figure::of("engine: an observation folded in", "ns", fold_ns, None)
-            .noted(format!("{observations} observations; {means}")),
-        Figure::of("engine: a cluster judged again", "ns", judge_ns, None).noted(format!("{judged} times; {means}")),
-        Figure::of("engine: a poll with no cluster due", "ns", idle_ns, None).noted(format!("{idle} polls; {means}")),
-        Figure::of(format!("engine: {clusters} clusters"), "% of a core", share, Some(Goal::Median(10.0))),
-        Figure::of(
+        Measurement::from_samples("engine: an observation folded in", "ns", ingest_ns, None)
+            .with_note(format!("{observations} observations; {means}")),
+        Measurement::from_samples("engine: a cluster judged again", "ns", evaluate_ns, None)
+            .with_note(format!("{evaluations} times; {means}")),
+        Measurement::from_samples("engine: a poll with no cluster due", "ns", idle_ns, None)
+            .with_note(format!("{idle} polls; {means}")),
+        Measurement::from_samples(
+            format!("engine: {clusters} clusters"),
+            "% of a core",
+            cpu_percent,
+            Some(MeasurementGoal::Median(10.0)),
+        ),
+        Measurement::from_samples(
             format!("engine: {clusters} clusters, heap"),
             "MB",
             vec![heap_bytes as f64 / 1e6],
-            Some(Goal::Median(64.0)),
+            Some(MeasurementGoal::Median(64.0)),
         ),
-        quiet.same.figure("engine: seen again, the same: that allocate", Some(Goal::Median(0.0))),
-        quiet.kept.figure("engine: seen again, with figures to keep: that allocate", None),
-        quiet.judged.figure("engine: seen when the cluster is judged again: that allocate", None),
+        quiet.same.to_measurement("engine: seen again, the same: that allocate", Some(MeasurementGoal::Median(0.0))),
+        quiet.stored.to_measurement("engine: seen again, with figures to keep: that allocate", None),
+        quiet.evaluated.to_measurement("engine: seen when the cluster is judged again: that allocate", None),
     ])
 }
 
-/// Runs a program that lies beside this one, and reads what it prints.
-fn printed<T: DeserializeOwned>(name: &str) -> Result<T, Trouble> {
-    let program = std::env::current_exe().map_err(Trouble::file("/proc/self/exe"))?.with_file_name(name);
-    let output = std::process::Command::new(&program).stderr(std::process::Stdio::inherit()).output();
-    let output = output.map_err(Trouble::file(&program))?;
+/// Runs a binary next to this one and parses its JSON output.
+fn run_and_parse<T: DeserializeOwned>(name: &str) -> Result<T, BenchError> {
+    let binary = std::env::current_exe().map_err(BenchError::file("/proc/self/exe"))?.with_file_name(name);
+    let output = std::process::Command::new(&binary).stderr(std::process::Stdio::inherit()).output();
+    let output = output.map_err(BenchError::file(&binary))?;
     if !output.status.success() {
-        return Err(Trouble::Program { program: name.to_owned(), how: "failed".to_owned() });
+        return Err(BenchError::Process { program: name.to_owned(), problem: "failed".to_owned() });
     }
-    serde_json::from_slice(&output.stdout).map_err(|source| Trouble::Printed { what: name.to_owned(), source })
+    serde_json::from_slice(&output.stdout)
+        .map_err(|source| BenchError::InvalidOutput { label: name.to_owned(), source })
 }

@@ -4,22 +4,22 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// An answer may be so large.
-const BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The maximum size of a response.
+const MAX_RESPONSE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Asks for a path and gives the status and the body.
+/// Sends a GET request and returns the status and the body.
 pub(crate) fn get(address: SocketAddr, path: &str, deadline: Duration) -> std::io::Result<(u16, Vec<u8>)> {
     let mut stream = TcpStream::connect_timeout(&address, deadline)?;
     stream.set_read_timeout(Some(deadline))?;
     stream.set_write_timeout(Some(deadline))?;
-    let question = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(question.as_bytes())?;
-    let mut answer = Vec::new();
-    stream.take(BYTES_MAX).read_to_end(&mut answer)?;
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n").ok_or(std::io::ErrorKind::UnexpectedEof)?;
-    let status = answer.get(9..12).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    let mut response = Vec::new();
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n").ok_or(std::io::ErrorKind::UnexpectedEof)?;
+    let status = response.get(9..12).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
     let status = status.ok_or(std::io::ErrorKind::InvalidData)?;
-    Ok((status, answer.split_off(end + 4)))
+    Ok((status, response.split_off(end + 4)))
 }
 
 #[cfg(test)]
@@ -27,20 +27,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_and_a_body_come_apart() {
+    fn parses_status_and_body() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("its address");
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a connection");
-            // Whoever closes with a part of the question unread resets the connection.
-            let mut asked = Vec::new();
-            while !asked.ends_with(b"\r\n\r\n") {
+            // Closing with part of the request unread would reset the connection.
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
                 let mut byte = [0];
                 stream.read_exact(&mut byte).expect("a question");
-                asked.extend(byte);
+                request.extend(byte);
             }
             stream.write_all(b"HTTP/1.0 503 No\r\nX: y\r\n\r\nbo\r\n\r\ndy").expect("an answer");
-            String::from_utf8_lossy(&asked).into_owned()
+            String::from_utf8_lossy(&request).into_owned()
         });
         let (status, body) = get(address, "/x", Duration::from_secs(5)).expect("an answer");
         assert_eq!((status, body.as_slice()), (503, b"bo\r\n\r\ndy".as_slice()));

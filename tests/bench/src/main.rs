@@ -1,29 +1,29 @@
-//! `make bench`: defib's figures on real parts, as a table for people and one JSON file for programs.
+//! `make bench`: measures defib against real components and reports a table and a JSON file.
 //!
-//! It raises labs of its own, one after the other, and takes them down: one without kubelets, on which faults are made
-//! many times (`detect`), and a whole one (`whole`). The engine alone (`engine`), many clusters under one daemon
-//! (`fleet`) and a large cluster (`size`) need neither a lab nor root. It judges nothing but the goals that are written
-//! beside the figures; docs/performance.md says what they mean. The machine is to do nothing else meanwhile.
+//! It starts and stops its own labs in turn: one without kubelets for repeated fault injection (`detect`), and a full
+//! one (`whole`). The engine alone (`engine`), many clusters under one daemon (`fleet`) and a large cluster (`size`)
+//! need neither a lab nor root. Only the goals listed next to the measurements are checked; docs/performance.md
+//! explains them. The machine must be otherwise idle.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
 mod daemon;
 mod detect;
 mod engine;
-mod figure;
+mod error;
 mod fleet;
+mod full_lab;
 mod http;
+mod measurement;
 mod proc;
-mod trouble;
-mod whole;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use figure::{Figure, table};
+use error::BenchError;
+use measurement::{Measurement, render_table};
 use serde::Serialize;
-use trouble::Trouble;
 
 /// defib's figures, measured on the lab's real parts
 ///
@@ -34,7 +34,7 @@ use trouble::Trouble;
 ///   defib-bench --only fleet --clusters 50
 #[derive(Parser)]
 #[command(name = "defib-bench", version, verbatim_doc_comment)]
-struct Cli {
+struct BenchArgs {
     /// A tenth of the samples: to see that it works, not to quote
     #[arg(long)]
     quick: bool,
@@ -45,7 +45,7 @@ struct Cli {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=500))]
     clusters: u16,
     /// Of `detect` only this kind of fault
-    #[arg(long, value_parser = detect::KINDS, requires = "only")]
+    #[arg(long, value_parser = detect::FAULT_KINDS, requires = "only")]
     fault: Option<String>,
     /// Where the JSON goes
     #[arg(long, value_name = "FILE", default_value = "target/bench/figures.json")]
@@ -54,21 +54,22 @@ struct Cli {
 
 /// The JSON file.
 #[derive(Serialize)]
-struct Report {
+struct BenchReport {
     version: &'static str,
     at_ms: i64,
     machine: String,
     load_before: f64,
     quick: bool,
-    figures: Vec<Figure>,
+    #[serde(rename = "figures")]
+    measurements: Vec<Measurement>,
 }
 
 fn main() -> ExitCode {
-    match run(Cli::parse()) {
+    match run(BenchArgs::parse()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(trouble) => {
-            eprint!("defib-bench: {trouble}");
-            let mut cause = std::error::Error::source(&trouble);
+        Err(error) => {
+            eprint!("defib-bench: {error}");
+            let mut cause = std::error::Error::source(&error);
             while let Some(next) = cause {
                 eprint!(": {next}");
                 cause = next.source();
@@ -79,39 +80,45 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(cli: Cli) -> Result<(), Trouble> {
-    let load_before = proc::load()?;
-    let machine = proc::machine()?;
+fn run(cli: BenchArgs) -> Result<(), BenchError> {
+    let load_before = proc::load_average()?;
+    let machine = proc::describe_machine()?;
     println!("{machine}; load {load_before} before");
-    let wanted = |part: &str| cli.only.as_deref().is_none_or(|only| only == part);
-    let mut figures = Vec::new();
-    if wanted("engine") {
-        figures.extend(engine::measure(say)?);
+    let is_selected = |part: &str| cli.only.as_deref().is_none_or(|only| only == part);
+    let mut measurements = Vec::new();
+    if is_selected("engine") {
+        measurements.extend(engine::measure(print_progress)?);
     }
-    if wanted("fleet") {
-        figures.extend(fleet::measure(cli.clusters, Duration::from_secs(if cli.quick { 10 } else { 60 }), say)?);
+    if is_selected("fleet") {
+        measurements.extend(fleet::measure(
+            cli.clusters,
+            Duration::from_secs(if cli.quick { 10 } else { 60 }),
+            print_progress,
+        )?);
     }
-    if wanted("size") {
-        figures.extend(fleet::size::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), say)?);
+    if is_selected("size") {
+        measurements
+            .extend(fleet::size::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), print_progress)?);
     }
-    if wanted("whole") {
-        figures.extend(whole::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), say)?);
+    if is_selected("whole") {
+        measurements.extend(full_lab::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), print_progress)?);
     }
-    if wanted("detect") {
-        figures.extend(detect::measure(if cli.quick { 3 } else { 30 }, cli.fault.as_deref(), say)?);
+    if is_selected("detect") {
+        measurements.extend(detect::measure(if cli.quick { 3 } else { 30 }, cli.fault.as_deref(), print_progress)?);
     }
-    println!("\n{}", table(&figures));
+    println!("\n{}", render_table(&measurements));
     let at_ms = daemon::now_ms();
-    let report = Report { version: env!("CARGO_PKG_VERSION"), at_ms, machine, load_before, quick: cli.quick, figures };
-    let text = serde_json::to_vec_pretty(&report).map_err(std::io::Error::from).map_err(Trouble::file(&cli.json))?;
-    if let Some(folder) = cli.json.parent() {
-        std::fs::create_dir_all(folder).map_err(Trouble::file(folder))?;
+    let report =
+        BenchReport { version: env!("CARGO_PKG_VERSION"), at_ms, machine, load_before, quick: cli.quick, measurements };
+    let text = serde_json::to_vec_pretty(&report).map_err(std::io::Error::from).map_err(BenchError::file(&cli.json))?;
+    if let Some(dir) = cli.json.parent() {
+        std::fs::create_dir_all(dir).map_err(BenchError::file(dir))?;
     }
-    std::fs::write(&cli.json, text).map_err(Trouble::file(&cli.json))?;
+    std::fs::write(&cli.json, text).map_err(BenchError::file(&cli.json))?;
     println!("\nthe same as JSON: {}", cli.json.display());
     Ok(())
 }
 
-fn say(line: &str) {
+fn print_progress(line: &str) {
     eprintln!("bench: {line}");
 }

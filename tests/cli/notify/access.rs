@@ -1,4 +1,5 @@
-//! How receivers are reached: through a proxy, with the system's CAs, with a password, and with doubtful settings.
+//! Connecting to notification receivers: through a proxy, with the system's CAs, with a password, and with suspicious
+//! settings.
 
 use std::io::{BufReader, Write};
 use std::net::TcpListener;
@@ -9,41 +10,42 @@ use std::sync::mpsc::{Receiver, channel};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use super::{Inbox, Sent, Stage, await_that, request, stage};
+use super::{CliEnv, MockReceiver, ReceivedRequest, env_with_receivers, read_request, wait_until};
 
-/// The exit code, and both outputs on one line.
-fn outcome(command: &mut Command) -> (i32, String) {
-    let (code, stdout, stderr) = crate::said(command.output().unwrap());
+/// Returns the exit code, and stdout and stderr joined on one line.
+fn run_flattened(command: &mut Command) -> (i32, String) {
+    let (code, stdout, stderr) = crate::decode_output(command.output().unwrap());
     (code, format!("{stdout} {stderr}").split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
-/// A proxy that answers in the place of `host`. Returns its port, the certificate, and the requests that it gets.
-fn proxy_for(host: &str) -> (u16, String, Receiver<Sent>) {
-    let made = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
-    let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key);
+/// Starts a proxy that impersonates `host`. Returns its port, the certificate, and the requests that it receives.
+fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
+    let certified = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+    let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
+    let config =
+        ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key);
     let (config, listener) = (Arc::new(config.unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (port, (log, requests)) = (listener.local_addr().unwrap().port(), channel());
+    let (port, (sender, requests)) = (listener.local_addr().unwrap().port(), channel());
     std::thread::spawn(move || {
         for mut reader in listener.incoming().flatten().map(BufReader::new) {
-            let Ok(Some(connect)) = request(&mut reader) else { continue };
-            let _ = log.send(connect);
+            let Ok(Some(connect)) = read_request(&mut reader) else { continue };
+            let _ = sender.send(connect);
             let _ = reader.get_mut().write_all(b"HTTP/1.1 200 Connection established\r\n\r\n");
             let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
             let mut reader = BufReader::new(StreamOwned::new(connection, reader.into_inner()));
-            let Ok(Some(message)) = request(&mut reader) else { continue };
-            let _ = log.send(message);
+            let Ok(Some(message)) = read_request(&mut reader) else { continue };
+            let _ = sender.send(message);
             let _ = reader.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
             let _ = reader.get_mut().flush();
         }
     });
-    (port, made.cert.pem(), requests)
+    (port, certified.cert.pem(), requests)
 }
 
 #[test]
 fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
-    let (inbox, (port, certificate, requests)) = (Inbox::new(200), proxy_for("receiver.invalid"));
-    let stage = stage(&inbox, &[("webhook", ""), ("ntfy", "/topic")]);
+    let (inbox, (port, certificate, requests)) = (MockReceiver::new(200), start_proxy("receiver.invalid"));
+    let stage = env_with_receivers(&inbox, &[("webhook", ""), ("ntfy", "/topic")]);
     std::fs::write(stage.path("webhook"), "https://receiver.invalid/hook").unwrap();
     std::fs::write(stage.path("ca.pem"), certificate).unwrap();
     let mut test = stage.command(&["notify", "test"]);
@@ -51,57 +53,57 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
         test.env(name, format!("http://kim:s3cret@127.0.0.1:{port}"));
     }
     test.env_remove("NO_PROXY").env_remove("no_proxy").env_remove("SSL_CERT_DIR");
-    let (code, said) = outcome(test.env("SSL_CERT_FILE", stage.path("ca.pem")));
-    assert_eq!((code, inbox.of("/topic").len()), (0, 1), "{said}");
-    let [connect, message]: [Sent; 2] = Vec::from_iter(requests.try_iter()).try_into().unwrap();
+    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", stage.path("ca.pem")));
+    assert_eq!((code, inbox.requests_to("/topic").len()), (0, 1), "{output}");
+    let [connect, message]: [ReceivedRequest; 2] = Vec::from_iter(requests.try_iter()).try_into().unwrap();
     assert_eq!((connect.path.as_str(), message.path.as_str()), ("receiver.invalid:443", "/hook"));
     assert_eq!(connect.headers["proxy-authorization"], "Basic a2ltOnMzY3JldA==");
     assert!(!message.headers.contains_key("proxy-authorization"));
 
-    let (code, said) = outcome(test.env("SSL_CERT_FILE", stage.path("missing.pem")));
-    assert!(code == 4 && said.contains("SSL_CERT_FILE"), "{said}");
+    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", stage.path("missing.pem")));
+    assert!(code == 4 && output.contains("SSL_CERT_FILE"), "{output}");
     let mut check = stage.command(&["config", "check"]);
-    let (_, said) = outcome(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
-    assert!(said.contains("warning: notify webhook: HTTPS_PROXY") && !said.contains("notify ntfy"), "{said}");
+    let (_, output) = run_flattened(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
+    assert!(output.contains("warning: notify webhook: HTTPS_PROXY") && !output.contains("notify ntfy"), "{output}");
 }
 
 #[test]
 fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("alertmanager", "")]);
+    let inbox = MockReceiver::new(200);
+    let stage = env_with_receivers(&inbox, &[("alertmanager", "")]);
     let address = format!("http://kim:s3cret%2F@127.0.0.1:{}", inbox.port);
     std::fs::write(stage.path("alertmanager"), &address).unwrap();
-    *inbox.says.lock().unwrap() = Some("{\"echo\":\"s3cret/ a2ltOnMzY3JldC8=\"}");
-    let (code, said) = outcome(&mut stage.command(&["notify", "test"]));
-    assert!(code == 0 && said.contains("echo") && !said.contains("s3cret") && !said.contains("a2lt"), "{said}");
-    let headers = &inbox.of("/api/v2/alerts")[0].headers;
+    *inbox.body_override.lock().unwrap() = Some("{\"echo\":\"s3cret/ a2ltOnMzY3JldC8=\"}");
+    let (code, output) = run_flattened(&mut stage.command(&["notify", "test"]));
+    assert!(code == 0 && output.contains("echo") && !output.contains("s3cret") && !output.contains("a2lt"), "{output}");
+    let headers = &inbox.requests_to("/api/v2/alerts")[0].headers;
     assert_eq!(headers["authorization"], "Basic a2ltOnMzY3JldC8=");
     assert_eq!(headers["host"], format!("127.0.0.1:{}", inbox.port));
 
     std::fs::write(stage.path("token"), "tk_abc123").unwrap();
     std::fs::write(stage.path("plain"), format!("http://127.0.0.1:{}/topic", inbox.port)).unwrap();
-    stage.configure(
+    stage.append_config(
         "  - { name: both, to: webhook, url-file: alertmanager, token-file: token }\n  \
          - { name: button, to: ntfy, url-file: plain, seen-url-file: alertmanager }\n",
     );
     for command in [["config", "check"], ["notify", "test"]] {
-        let (_, said) = outcome(&mut stage.command(&command));
-        assert!(said.contains("remove one of them") && said.contains("the button would show"), "{said}");
+        let (_, output) = run_flattened(&mut stage.command(&command));
+        assert!(output.contains("remove one of them") && output.contains("the button would show"), "{output}");
     }
-    assert!(!inbox.of("/topic")[0].headers.contains_key("actions"));
+    assert!(!inbox.requests_to("/topic")[0].headers.contains_key("actions"));
 }
 
 #[test]
-fn a_secret_in_quotes_signs_as_it_is_written_with_a_warning() {
-    let (inbox, stage) = (Inbox::new(200), Stage::new());
+fn quoted_secret_signs_verbatim_with_a_warning() {
+    let (inbox, stage) = (MockReceiver::new(200), CliEnv::new());
     std::fs::write(stage.path("url"), format!("http://127.0.0.1:{}/hook", inbox.port)).unwrap();
     std::fs::write(stage.path("secret"), "\"s3cret\"\n").unwrap();
-    stage.configure("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");
+    stage.append_config("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");
     for command in [["config", "check"], ["notify", "test"]] {
-        let (code, said) = outcome(&mut stage.command(&command));
-        assert!(code == 0 && said.contains("warning: notify hook:") && said.contains("in quotes"), "{said}");
+        let (code, output) = run_flattened(&mut stage.command(&command));
+        assert!(code == 0 && output.contains("warning: notify hook:") && output.contains("in quotes"), "{output}");
     }
-    let sent = &inbox.of("/hook")[0];
+    let sent = &inbox.requests_to("/hook")[0];
     let signature =
         ring::hmac::sign(&ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"\"s3cret\""), sent.body.as_bytes());
     let signature: String = signature.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -109,30 +111,30 @@ fn a_secret_in_quotes_signs_as_it_is_written_with_a_warning() {
 }
 
 #[test]
-fn a_plain_ok_counts_as_taken_with_a_warning() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("alertmanager", ""), ("ntfy", "/topic")]);
-    *inbox.says.lock().unwrap() = Some("ok\n");
-    let (code, said) = outcome(&mut stage.command(&["notify", "test"]));
-    assert_eq!((code, said.matches(" took it").count(), said.matches("warning").count()), (0, 2, 2), "{said}");
+fn plain_ok_counts_as_accepted_with_a_warning() {
+    let inbox = MockReceiver::new(200);
+    let stage = env_with_receivers(&inbox, &[("alertmanager", ""), ("ntfy", "/topic")]);
+    *inbox.body_override.lock().unwrap() = Some("ok\n");
+    let (code, output) = run_flattened(&mut stage.command(&["notify", "test"]));
+    assert_eq!((code, output.matches(" took it").count(), output.matches("warning").count()), (0, 2, 2), "{output}");
 }
 
 #[test]
-fn an_unfamiliar_answer_ends_the_retries_and_the_receiver_stays_reported() {
-    let inbox = Inbox::new(200);
-    let stage = stage(&inbox, &[("slack", "/hook")]);
-    *inbox.says.lock().unwrap() = Some("thanks");
-    let _daemon = stage.daemon();
+fn unexpected_response_ends_retries_and_receiver_stays_reported() {
+    let inbox = MockReceiver::new(200);
+    let stage = env_with_receivers(&inbox, &[("slack", "/hook")]);
+    *inbox.body_override.lock().unwrap() = Some("thanks");
+    let _daemon = stage.start_daemon();
     let is_settled = || {
         let rows =
-            defib::journal::JournalReader::open(&stage.journal()).unwrap().recent_records(9, None, &["delivered"]);
+            defib::journal::JournalReader::open(&stage.journal_dir()).unwrap().recent_records(9, None, &["delivered"]);
         let mut bodies = rows.unwrap().rows.into_iter().map(|row| row.body);
         bodies.any(|body| matches!(body, defib::journal::RecordBody::Delivered(delivered) if !delivered.key.is_empty()))
     };
-    await_that("the message is given up", is_settled);
-    let sent = inbox.of("/hook");
+    wait_until("the message is given up", is_settled);
+    let sent = inbox.requests_to("/hook");
     assert_eq!(sent.iter().filter(|copy| copy.body == sent[0].body).count(), 3);
-    await_that("the receiver is reported", || {
+    wait_until("the receiver is reported", || {
         stage.run(&["status", "--output", "json"]).1.contains("does not answer as slack does")
     });
 }

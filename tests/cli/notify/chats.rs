@@ -1,57 +1,57 @@
-//! People are told where they already are: in their chat, by their pager, and through any program.
+//! Notifications to chat services, PagerDuty and external commands.
 
 use defib::journal::{NoticeAck, NoticeBody, NoticeEvent};
 use serde_json::{Value, json};
 
-use super::services::{NAMES, SECRET, Services, WAIT_S, answer};
-use super::{Sent, Stage, await_that, now};
-use crate::read;
+use super::services::{FakeServices, RETRY_AFTER_S, SECRET, SERVICE_NAMES, respond};
+use super::{CliEnv, ReceivedRequest, now, wait_until};
+use crate::read_file;
 
-/// Sends a message to every receiver of the stage.
-fn tell(stage: &Stage, notice: &NoticeBody) {
+/// Sends a notification to every configured receiver.
+fn notify_all(stage: &CliEnv, notice: &NoticeBody) {
     let config = defib::config::load_config_without_clusters(&stage.path("defib.yaml")).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    for to in &config.receivers {
+    for receiver in &config.receivers {
         runtime
-            .block_on(defib::notify::send_notification(to, notice, now()))
-            .unwrap_or_else(|error| panic!("{}: {error:?}", to.name));
+            .block_on(defib::notify::send_notification(receiver, notice, now()))
+            .unwrap_or_else(|error| panic!("{}: {error:?}", receiver.name));
     }
 }
 
-fn unwrapped(said: &str) -> String {
-    said.split_whitespace().collect::<Vec<_>>().join(" ")
+fn collapse_whitespace(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn every_service_takes_a_test_and_a_refusal_shows_no_secret() {
-    let (stage, services) = (Stage::new(), Services::start(false));
-    stage.configure(&services.configure(&stage));
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    assert_eq!((code, said.matches(" took it").count()), (0, 5), "{said}");
+fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
+    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    stage.append_config(&services.configure(&stage));
+    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    assert_eq!((code, stdout.matches(" took it").count()), (0, 5), "{stdout}");
     assert_eq!(services.alerts(), ["info triggered"]);
     for file in ["slack", "discord", "teams", "telegram", "key"] {
-        std::fs::write(stage.path(file), read(&stage.path(file)).replace(SECRET, "withdrawn")).unwrap();
+        std::fs::write(stage.path(file), read_file(&stage.path(file)).replace(SECRET, "withdrawn")).unwrap();
     }
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    assert_eq!((code, said.matches("did not take it").count()), (4, 5), "{said}");
-    assert!(!said.contains("withdrawn"), "{said}");
+    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    assert_eq!((code, stdout.matches("did not take it").count()), (4, 5), "{stdout}");
+    assert!(!stdout.contains("withdrawn"), "{stdout}");
 }
 
 #[test]
-fn the_longest_and_oddest_message_is_taken_and_one_step_further_is_refused() {
-    let (stage, services) = (Stage::new(), Services::start(false));
-    stage.configure(&format!("names: [ops.example]\n{}", services.configure(&stage)));
-    let odd = "Why: <b>&amp; **a** @kim a.example <!channel> \\` `x<y` 😀\nWhy: `a<b` *c* &\n\nRunbook: https://wiki.example/?a=1&b=2";
+fn extreme_messages_are_accepted_and_invalid_ones_rejected() {
+    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    stage.append_config(&format!("names: [ops.example]\n{}", services.configure(&stage)));
+    let markup = "Why: <b>&amp; **a** @kim a.example <!channel> \\` `x<y` 😀\nWhy: `a<b` *c* &\n\nRunbook: https://wiki.example/?a=1&b=2";
     for text in
-        [odd.to_owned(), "*".repeat(3_000), "😀".repeat(750), "You: `a` b `c`\n".repeat(100), "<&>".repeat(1_000)]
+        [markup.to_owned(), "*".repeat(3_000), "😀".repeat(750), "You: `a` b `c`\n".repeat(100), "<&>".repeat(1_000)]
     {
         let (title, ticket) = (format!("{}: <Outage>", "é".repeat(1_100)), "ab".repeat(12));
-        tell(
+        notify_all(
             &stage,
             &NoticeBody { title, text, ack_token: ticket, event: NoticeEvent::Outage, ..NoticeBody::default() },
         );
     }
-    for (name, place, wrong) in [
+    for (name, pointer, invalid) in [
         ("slack", "/blocks/0/text/text", json!("x".repeat(151))),
         ("discord", "/embeds/0/description", json!("x".repeat(4_097))),
         ("discord", "/allowed_mentions", Value::Null),
@@ -60,100 +60,109 @@ fn the_longest_and_oddest_message_is_taken_and_one_step_further_is_refused() {
         ("telegram", "/text", json!("<b>a</b>".repeat(101))),
         ("pagerduty", "/payload/source", json!("")),
     ] {
-        let (_, sent) = services.asked(name).swap_remove(0);
+        let (_, sent) = services.requests(name).swap_remove(0);
         assert!(sent.body.contains("https://ops.example/seen/abab") && sent.body.contains("wiki.example"), "{sent:?}");
         let mut body: Value = serde_json::from_str(&sent.body).unwrap();
-        *body.pointer_mut(place).unwrap() = wrong;
-        assert_eq!(answer(&Sent { body: body.to_string(), ..sent }, false).0, 400, "{name}: {place}");
+        *body.pointer_mut(pointer).unwrap() = invalid;
+        assert_eq!(respond(&ReceivedRequest { body: body.to_string(), ..sent }, false).0, 400, "{name}: {pointer}");
     }
 }
 
 #[test]
-fn a_service_that_asks_to_wait_is_asked_again_after_that_time() {
-    let (stage, services) = (Stage::in_an_outage(), Services::start(true));
-    stage.configure(&services.configure(&stage));
-    let _daemon = stage.daemon();
-    for name in NAMES {
-        await_that(name, || !services.taken(name).is_empty());
-        let asked = services.asked(name);
-        assert_eq!((asked[0].0, &asked[0].1.body), (429, &asked[1].1.body), "{name}");
-        assert!(asked[1].1.at_ms - asked[0].1.at_ms >= WAIT_S * 1_000, "{name}: {asked:#?}");
+fn rate_limited_request_is_retried_after_the_given_delay() {
+    let (stage, services) = (CliEnv::with_outage(), FakeServices::start(true));
+    stage.append_config(&services.configure(&stage));
+    let _daemon = stage.start_daemon();
+    for name in SERVICE_NAMES {
+        wait_until(name, || !services.accepted(name).is_empty());
+        let requests = services.requests(name);
+        assert_eq!((requests[0].0, &requests[0].1.body), (429, &requests[1].1.body), "{name}");
+        assert!(requests[1].1.at_ms - requests[0].1.at_ms >= RETRY_AFTER_S * 1_000, "{name}: {requests:#?}");
     }
 }
 
 #[test]
-fn pagerduty_wakes_people_again_when_a_degraded_cluster_fails() {
-    let (stage, services) = (Stage::new(), Services::start(false));
-    stage.configure(&services.configure(&stage));
+fn pagerduty_triggers_again_when_a_degraded_cluster_fails() {
+    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    stage.append_config(&services.configure(&stage));
     let mut at_ms = 0;
-    let mut after = |event: NoticeEvent, critical: bool, seen: bool| {
+    let mut alerts_after = |event: NoticeEvent, critical: bool, acknowledged: bool| {
         at_ms += 1;
-        let (key, seen) = (format!("prod/I-1/{at_ms}"), seen.then(NoticeAck::default));
+        let (key, acknowledged) = (format!("prod/I-1/{at_ms}"), acknowledged.then(NoticeAck::default));
         let (title, text) = ("prod".to_owned(), "Why: a".to_owned());
-        tell(&stage, &NoticeBody { key, event, critical, ack: seen, title, text, at_ms, ..NoticeBody::default() });
+        notify_all(
+            &stage,
+            &NoticeBody { key, event, critical, ack: acknowledged, title, text, at_ms, ..NoticeBody::default() },
+        );
         services.alerts()
     };
-    assert_eq!(after(NoticeEvent::Degraded, false, false), ["warning triggered"]);
-    assert_eq!(after(NoticeEvent::Acknowledged, false, true), ["warning acknowledged"]);
-    assert_eq!(after(NoticeEvent::Outage, true, false), ["warning resolved", "critical triggered"]);
-    assert_eq!(after(NoticeEvent::Degraded, true, true), ["warning resolved", "critical acknowledged"]);
-    assert_eq!(after(NoticeEvent::Recovered, true, true), ["warning resolved", "critical resolved"]);
+    assert_eq!(alerts_after(NoticeEvent::Degraded, false, false), ["warning triggered"]);
+    assert_eq!(alerts_after(NoticeEvent::Acknowledged, false, true), ["warning acknowledged"]);
+    assert_eq!(alerts_after(NoticeEvent::Outage, true, false), ["warning resolved", "critical triggered"]);
+    assert_eq!(alerts_after(NoticeEvent::Degraded, true, true), ["warning resolved", "critical acknowledged"]);
+    assert_eq!(alerts_after(NoticeEvent::Recovered, true, true), ["warning resolved", "critical resolved"]);
 }
 
 #[test]
-fn a_program_gets_the_message_in_its_form_and_no_shell_reads_it() {
-    let stage = Stage::new();
-    let keeps = |input: &str| {
+fn command_receiver_gets_its_input_format_without_a_shell() {
+    let stage = CliEnv::new();
+    let tee_receiver = |input: &str| {
         let file = stage.path(input).display().to_string();
         format!("  - {{ name: {input}, to: command, command: [tee, \"{file}\", \"{file} $HOME;\"], input: {input} }}\n")
     };
     let variables = "  - { name: env, to: command, command: [printenv, DEFIB_TITLE, DEFIB_JSON] }\n";
-    stage.configure(&format!("notify:\n{}{variables}", ["text", "json", "mail"].map(keeps).concat()));
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    let said = unwrapped(&said);
-    assert!(code == 0 && said.contains("env (command) took it, and says: defib: a test {"), "{said}");
-    assert!(read(&stage.path("text $HOME;")).starts_with("defib: a test\nThis is a test"));
-    assert_eq!(serde_json::from_str::<Value>(&read(&stage.path("json"))).unwrap()["event"], "test");
-    let mail = read(&stage.path("mail"));
+    stage.append_config(&format!("notify:\n{}{variables}", ["text", "json", "mail"].map(tee_receiver).concat()));
+    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    let stdout = collapse_whitespace(&stdout);
+    assert!(code == 0 && stdout.contains("env (command) took it, and says: defib: a test {"), "{stdout}");
+    assert!(read_file(&stage.path("text $HOME;")).starts_with("defib: a test\nThis is a test"));
+    assert_eq!(serde_json::from_str::<Value>(&read_file(&stage.path("json"))).unwrap()["event"], "test");
+    let mail = read_file(&stage.path("mail"));
     assert!(mail.starts_with("Subject: defib: a test\n") && mail.contains("\n\nThis is a test"), "{mail}");
 
-    stage.configure("  - { name: fails, to: command, command: [\"false\"] }\n  - { name: gone, to: command, command: [bin/gone] }\n");
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    let said = unwrapped(&said);
-    assert!(code == 4 && said.contains("ended with exit code 1") && said.contains("cannot be started"), "{said}");
-    let (_, said, complained) = stage.run(&["config", "check"]);
-    assert!(unwrapped(&(said + &complained)).contains("notify gone: its program cannot be started"), "{complained}");
+    stage.append_config("  - { name: fails, to: command, command: [\"false\"] }\n  - { name: gone, to: command, command: [bin/gone] }\n");
+    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    let stdout = collapse_whitespace(&stdout);
+    assert!(code == 4 && stdout.contains("ended with exit code 1") && stdout.contains("cannot be started"), "{stdout}");
+    let (_, stdout, stderr) = stage.run(&["config", "check"]);
+    assert!(
+        collapse_whitespace(&(stdout + &stderr)).contains("notify gone: its program cannot be started"),
+        "{stderr}"
+    );
 }
 
 #[test]
-fn a_rehearsed_outage_reaches_every_service_in_words_for_people() {
-    let (stage, services) = (Stage::new(), Services::start(false));
-    let program =
+fn rehearsed_outage_reaches_every_service_as_readable_text() {
+    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    let command_receiver =
         format!("  - {{ name: log, to: command, command: [tee, -a, \"{}\"] }}\n", stage.path("log").display());
-    std::fs::write(stage.path("defib.yaml"), format!("names: [ops.example]\n{}{program}", services.configure(&stage)))
-        .unwrap();
-    let (code, said, complained) = stage.run(&["rehearse", "vip-lost", "--notify"]);
-    assert_eq!(code, 0, "{said}{complained}");
-    for name in NAMES {
-        assert!(services.asked(name).iter().all(|(status, _)| *status < 300), "{:#?}", services.asked(name));
-        let first = &services.taken(name)[0];
+    std::fs::write(
+        stage.path("defib.yaml"),
+        format!("names: [ops.example]\n{}{command_receiver}", services.configure(&stage)),
+    )
+    .unwrap();
+    let (code, stdout, stderr) = stage.run(&["rehearse", "vip-lost", "--notify"]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    for name in SERVICE_NAMES {
+        assert!(services.requests(name).iter().all(|(status, _)| *status < 300), "{:#?}", services.requests(name));
+        let first = &services.accepted(name)[0];
         assert!(first.contains("REHEARSAL model: Outage") && first.contains("Affected: Running pods"), "{first}");
-        assert!(name == "pagerduty" || services.taken(name).concat().contains("recovered after"), "{name}");
+        assert!(name == "pagerduty" || services.accepted(name).concat().contains("recovered after"), "{name}");
     }
     assert_eq!(services.alerts(), ["critical resolved"]);
-    let log = read(&stage.path("log"));
+    let log = read_file(&stage.path("log"));
     assert!(log.contains("\nDone: defib restarted kube-vip on cp") && !log.contains("done: stopped"), "{log}");
     assert!(!log.contains("ops.example"), "the proxy leads to the real defib: {log}");
 }
 
 #[test]
-fn a_runbook_with_letters_outside_ascii_is_a_link_at_every_service() {
-    let (stage, services) = (Stage::new(), Services::start(false));
-    stage.configure(&services.configure(&stage));
+fn non_ascii_runbook_url_is_a_link_at_every_service() {
+    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    stage.append_config(&services.configure(&stage));
     let (title, text) = ("prod: Outage".to_owned(), "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned());
-    tell(&stage, &NoticeBody { title, text, event: NoticeEvent::Outage, ..NoticeBody::default() });
-    for name in NAMES {
-        let body = &services.taken(name)[0];
+    notify_all(&stage, &NoticeBody { title, text, event: NoticeEvent::Outage, ..NoticeBody::default() });
+    for name in SERVICE_NAMES {
+        let body = &services.accepted(name)[0];
         assert!(body.contains("https://wiki.example/Ausf%C3%A4lle?a=%20"), "{name}: {body}");
     }
 }

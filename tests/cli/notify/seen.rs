@@ -1,4 +1,4 @@
-//! "I have seen it": by ntfy's button, and by the link behind a proxy.
+//! Acknowledging an outage: with ntfy's button, and with the link behind a proxy.
 
 use std::io::{BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -6,36 +6,36 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use super::services::{NAMES, Services};
-use super::{Sent, Stage, await_that, request};
-use crate::{exchange, exchange_at};
+use super::services::{FakeServices, SERVICE_NAMES};
+use super::{CliEnv, ReceivedRequest, read_request, wait_until};
+use crate::{http_exchange, http_exchange_at};
 
 const TOKEN: &str = "tk_of-defib";
 
-/// A simulated ntfy with the topics `outages` and `seen`, as `server/server.go` of ntfy 2.21 has them. Everybody may
-/// write to `seen`; all else needs the token.
+/// A fake ntfy with the topics `outages` and `seen`, modelled on `server/server.go` of ntfy 2.21. Anyone may write to
+/// `seen`; everything else needs the token.
 #[derive(Default)]
-struct Ntfy {
-    outages: Vec<Sent>,
-    /// The lines of `seen`, and who follows them.
+struct FakeNtfy {
+    outages: Vec<ReceivedRequest>,
+    /// The messages of `seen`, and its subscribers.
     cached: Vec<String>,
     subscribers: Vec<TcpStream>,
 }
 
-impl Ntfy {
-    fn start() -> (Arc<Mutex<Ntfy>>, u16) {
-        let (listener, ntfy) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Ntfy>>::default());
-        let (port, own) = (listener.local_addr().unwrap().port(), Arc::clone(&ntfy));
+impl FakeNtfy {
+    fn start() -> (Arc<Mutex<FakeNtfy>>, u16) {
+        let (listener, ntfy) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<FakeNtfy>>::default());
+        let (port, shared) = (listener.local_addr().unwrap().port(), Arc::clone(&ntfy));
         std::thread::spawn(move || {
             for mut reader in listener.incoming().flatten().map(BufReader::new) {
-                let Ok(Some(sent)) = request(&mut reader) else { continue };
-                let _ = own.lock().unwrap().take(sent, reader.into_inner());
+                let Ok(Some(sent)) = read_request(&mut reader) else { continue };
+                let _ = shared.lock().unwrap().handle(sent, reader.into_inner());
             }
         });
         (ntfy, port)
     }
 
-    fn take(&mut self, sent: Sent, mut stream: TcpStream) -> std::io::Result<()> {
+    fn handle(&mut self, sent: ReceivedRequest, mut stream: TcpStream) -> std::io::Result<()> {
         let line = json!({ "id": format!("id{}", self.cached.len()), "event": "message", "message": sent.body });
         if sent.path != "/seen" && sent.headers.get("authorization") != Some(&format!("Bearer {TOKEN}")) {
             return write!(stream, "HTTP/1.1 403 Forbidden\r\n\r\n{{\"code\":40301,\"error\":\"forbidden\"}}");
@@ -59,87 +59,87 @@ impl Ntfy {
 
 fn post(port: u16, path: &str, host: &str, body: &str) -> String {
     let head = format!("POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {}\r\nConnection: close", body.len());
-    exchange_at(port, &format!("{head}\r\n\r\n{body}"))
+    http_exchange_at(port, &format!("{head}\r\n\r\n{body}"))
 }
 
-fn seen_by(stage: &Stage) -> Value {
-    stage.json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
+fn acknowledged_by(stage: &CliEnv) -> Value {
+    stage.run_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
 }
 
 #[test]
-fn the_button_of_ntfy_takes_the_outage_and_a_restart_remembers_who_pressed_it() {
-    let (stage, (ntfy, port)) = (Stage::in_an_outage(), Ntfy::start());
+fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
+    let (stage, (ntfy, port)) = (CliEnv::with_outage(), FakeNtfy::start());
     for topic in ["outages", "seen"] {
         std::fs::write(stage.path(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
     }
     std::fs::write(stage.path("token"), TOKEN).unwrap();
-    stage.configure(
+    stage.append_config(
         "notify: [{ name: phone, to: ntfy, url-file: outages, token-file: token, seen-url-file: seen, people: [Kim, Zoë] }]\n",
     );
-    let told = || ntfy.lock().unwrap().outages.clone();
-    let daemon = stage.daemon();
-    await_that("the phone rings", || !told().is_empty());
-    let actions = &told()[0].headers["actions"];
+    let notifications = || ntfy.lock().unwrap().outages.clone();
+    let daemon = stage.start_daemon();
+    wait_until("the phone rings", || !notifications().is_empty());
+    let actions = &notifications()[0].headers["actions"];
     let buttons: Value = serde_json::from_str(actions).unwrap();
     assert_eq!((&buttons[1]["label"], &buttons[1]["action"]), (&json!("Zoë has seen it"), &json!("http")));
     assert!(buttons[1]["url"] == format!("http://127.0.0.1:{port}/seen") && !actions.contains(TOKEN), "{actions}");
 
-    await_that("defib reads the second topic", || !ntfy.lock().unwrap().subscribers.is_empty());
+    wait_until("defib reads the second topic", || !ntfy.lock().unwrap().subscribers.is_empty());
     let body = |button: usize| buttons[button]["body"].as_str().unwrap();
-    for written in ["", "pause", &format!("{} Eve", "0".repeat(24)), &"x".repeat(20_000), body(1), body(0)] {
-        post(port, "/seen", "ntfy", written);
+    for payload in ["", "pause", &format!("{} Eve", "0".repeat(24)), &"x".repeat(20_000), body(1), body(0)] {
+        post(port, "/seen", "ntfy", payload);
     }
-    await_that("everybody is told", || {
-        told().iter().any(|one| one.headers["title"] == "prod: Outage, Zoë has seen it")
+    wait_until("everybody is told", || {
+        notifications().iter().any(|message| message.headers["title"] == "prod: Outage, Zoë has seen it")
     });
-    let last = told().pop().unwrap();
+    let last = notifications().pop().unwrap();
     assert!(last.body.contains("\nSeen: by Zoë at ") && !last.headers.contains_key("actions"), "{last:#?}");
     assert!(stage.run(&["status"]).1.contains("seen    by Zoë at "));
     assert!(stage.pauses().is_empty());
 
-    assert_eq!(daemon.end().1, 0);
+    assert_eq!(daemon.terminate().1, 0);
     ntfy.lock().unwrap().cached.clear();
-    let _daemon = stage.daemon();
-    await_that("the next process knows it", || seen_by(&stage) == "Zoë");
+    let _daemon = stage.start_daemon();
+    wait_until("the next process knows it", || acknowledged_by(&stage) == "Zoë");
 
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    assert!(code == 0 && said.contains("defib can read the topic"), "{said}");
+    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    assert!(code == 0 && stdout.contains("defib can read the topic"), "{stdout}");
     // The token is not sent to another server's name.
     std::fs::write(stage.path("seen"), format!("http://localhost:{port}/seen")).unwrap();
-    let (code, said, _) = stage.run(&["notify", "test"]);
-    assert!(code == 4 && said.contains("cannot read the topic") && said.contains("403"), "{said}");
+    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    assert!(code == 4 && stdout.contains("cannot read the topic") && stdout.contains("403"), "{stdout}");
 }
 
 #[test]
-fn the_link_outlives_previews_and_a_restart_and_works_once() {
-    let (stage, services) = (Stage::in_an_outage(), Services::start(false));
-    stage.configure(&format!("names: [ops.example]\n{}", services.configure(&stage)));
-    let daemon = stage.daemon();
-    await_that("the chat is told", || !services.taken("slack").is_empty());
-    let message = services.taken("slack").remove(0);
+fn link_survives_previews_and_a_restart_and_works_once() {
+    let (stage, services) = (CliEnv::with_outage(), FakeServices::start(false));
+    stage.append_config(&format!("names: [ops.example]\n{}", services.configure(&stage)));
+    let daemon = stage.start_daemon();
+    wait_until("the chat is told", || !services.accepted("slack").is_empty());
+    let message = services.accepted("slack").remove(0);
     let path = message.split_once("https://ops.example").unwrap().1.split('"').next().unwrap();
     let get = |path: &str| {
-        exchange(&stage, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
+        http_exchange(&stage, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
     };
     for _preview in 0..2 {
         assert!(get(path).contains("Do you take care of prod?"), "{}", get(path));
     }
-    assert_eq!(daemon.end().1, 0);
-    let _daemon = stage.daemon();
-    await_that("the link still works", || get(path).contains("<form"));
+    assert_eq!(daemon.terminate().1, 0);
+    let _daemon = stage.start_daemon();
+    wait_until("the link still works", || get(path).contains("<form"));
 
     assert!(post(stage.port, "/seen/0123", "ops.example", "name=Eve").starts_with("HTTP/1.1 410"));
     assert!(post(stage.port, path, "other.example", "name=Eve").starts_with("HTTP/1.1 421"));
-    assert_eq!(seen_by(&stage), Value::Null);
+    assert_eq!(acknowledged_by(&stage), Value::Null);
     for form in ["name=%40Kim+%3CLee%3E", "name=Ann"] {
         let page = post(stage.port, path, "ops.example", form);
         assert!(page.contains("Kim Lee has seen the outage of prod") && !page.contains("<form"), "{page}");
     }
-    await_that("the state has it", || seen_by(&stage) == "Kim Lee");
+    wait_until("the state has it", || acknowledged_by(&stage) == "Kim Lee");
     assert!(get("/clusters/prod").contains("Kim Lee"));
-    for name in &NAMES[..4] {
-        await_that(name, || services.taken(name).concat().contains("Seen: by Kim Lee"));
-        assert!(!services.taken(name).pop().unwrap().contains("/seen/"), "{name}");
+    for name in &SERVICE_NAMES[..4] {
+        wait_until(name, || services.accepted(name).concat().contains("Seen: by Kim Lee"));
+        assert!(!services.accepted(name).pop().unwrap().contains("/seen/"), "{name}");
     }
-    await_that("PagerDuty knows", || services.alerts() == ["critical acknowledged"]);
+    wait_until("PagerDuty knows", || services.alerts() == ["critical acknowledged"]);
 }

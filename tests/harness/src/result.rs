@@ -14,8 +14,7 @@ pub const RESULTS_VARIABLE: &str = "DEFIB_TEST_RESULTS";
 
 /// How a test ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// The test passed.
+pub enum TestOutcome {
     Passed,
     /// The test failed, with this output.
     Failed(String),
@@ -23,11 +22,11 @@ pub enum Outcome {
     Skipped(String),
 }
 
-impl Outcome {
+impl TestOutcome {
     /// The outcome of a test whose process succeeded: skipped if its output says so, else passed.
-    pub fn of_success(output: &str) -> Outcome {
+    pub fn from_success_output(output: &str) -> TestOutcome {
         let reason = output.lines().find_map(|line| line.strip_prefix(SKIP_MARKER));
-        reason.map_or(Outcome::Passed, |reason| Outcome::Skipped(reason.to_owned()))
+        reason.map_or(TestOutcome::Passed, |reason| TestOutcome::Skipped(reason.to_owned()))
     }
 }
 
@@ -36,8 +35,7 @@ impl Outcome {
 pub struct TestResult {
     /// The name of the test within its suite.
     pub name: String,
-    /// How the test ended.
-    pub outcome: Outcome,
+    pub outcome: TestOutcome,
     /// The wall-clock time that the test took.
     pub duration: Duration,
 }
@@ -56,9 +54,9 @@ impl fmt::Display for TestResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, seconds) = (&self.name, self.duration.as_secs_f64());
         match &self.outcome {
-            Outcome::Passed => write!(f, "passed  {seconds:>6.1} s  {name}"),
-            Outcome::Skipped(reason) => write!(f, "skipped {seconds:>6.1} s  {name}: {reason}"),
-            Outcome::Failed(output) => write!(f, "FAILED  {seconds:>6.1} s  {name}\n{}\n", output.trim_end()),
+            TestOutcome::Passed => write!(f, "passed  {seconds:>6.1} s  {name}"),
+            TestOutcome::Skipped(reason) => write!(f, "skipped {seconds:>6.1} s  {name}: {reason}"),
+            TestOutcome::Failed(output) => write!(f, "FAILED  {seconds:>6.1} s  {name}\n{}\n", output.trim_end()),
         }
     }
 }

@@ -30,8 +30,8 @@ pub fn has_program(name: &str) -> bool {
 #[must_use]
 pub fn has_any_program(names: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_there = std::env::split_paths(&path).any(|folder| names.iter().any(|name| folder.join(name).is_file()));
-    require(is_there, &format!("the program {}", names.join(" or ")))
+    let is_found = std::env::split_paths(&path).any(|dir| names.iter().any(|name| dir.join(name).is_file()));
+    require(is_found, &format!("the program {}", names.join(" or ")))
 }
 
 /// Returns a Python interpreter that can import these modules, such as `"jsonschema, yaml"`. Skips the test if there is

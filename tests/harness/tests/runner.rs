@@ -1,4 +1,4 @@
-//! The runner, with this test program as its only suite. The test `fixture` passes, fails or skips on request.
+//! Tests the runner, with this test binary as its only suite. The test `fixture` passes, fails or skips on request.
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
@@ -11,7 +11,7 @@ use serde_json::json;
 const FIXTURE_VARIABLE: &str = "RUNNER_FIXTURE";
 
 /// Runs the tests that match `filter` as a suite with this name. Returns the exit code and the output.
-fn run(tier: &str, suite: &str, filter: &str, environment: &[(&str, &str)]) -> (i32, String) {
+fn run_runner(tier: &str, suite: &str, filter: &str, environment: &[(&str, &str)]) -> (i32, String) {
     let messages = tempfile::NamedTempFile::new().unwrap();
     let artifact = json!({
         "executable": std::env::current_exe().unwrap(),
@@ -39,7 +39,7 @@ fn fixture() {
 
 #[test]
 fn a_run_ends_with_suite_times_the_slowest_tests_and_the_counts() {
-    let (code, output) = run("local", "sample", "sample fixture", &[]);
+    let (code, output) = run_runner("local", "sample", "sample fixture", &[]);
     assert_eq!(code, 0, "{output}");
     assert!(
         output.contains(" s  sample (1)\n\nSlowest tests:\n") && output.contains(" s  sample fixture\n"),
@@ -50,7 +50,7 @@ fn a_run_ends_with_suite_times_the_slowest_tests_and_the_counts() {
 
 #[test]
 fn a_failure_is_printed_before_the_summary_and_fails_the_run() {
-    let (code, output) = run("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "fail")]);
+    let (code, output) = run_runner("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "fail")]);
     let (before, summary) = output.split_once("Time of each suite").unwrap();
     assert!(code == 1 && before.contains("the reason of the failure"), "{output}");
     assert!(summary.contains("FAILED   sample fixture") && summary.ends_with("0 passed, 1 failed, 0 skipped\n"));
@@ -58,32 +58,32 @@ fn a_failure_is_printed_before_the_summary_and_fails_the_run() {
 
 #[test]
 fn a_missing_program_skips_the_test_but_fails_it_in_ci() {
-    let (code, output) = run("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "skip")]);
+    let (code, output) = run_runner("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "skip")]);
     assert!(code == 0 && output.contains("skipped  sample fixture: needs the program no-such-program"), "{output}");
     assert!(output.ends_with("0 passed, 0 failed, 1 skipped\n"), "{output}");
-    let (code, output) = run("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "skip"), ("CI", "true")]);
+    let (code, output) = run_runner("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "skip"), ("CI", "true")]);
     assert!(code == 1 && output.contains("needs the program no-such-program, and no test may be skipped"), "{output}");
 }
 
 #[test]
-fn a_time_limit_counts_only_when_it_is_asked_for() {
-    for (asked, expected) in [("", 0), ("1", 1)] {
-        let environment = [(FIXTURE_VARIABLE, "slow"), ("CHECK_TIME_LIMITS", asked)];
-        let (code, output) = run("local", "sample", "sample fixture", &environment);
+fn time_limit_applies_only_when_enabled() {
+    for (enabled, expected) in [("", 0), ("1", 1)] {
+        let environment = [(FIXTURE_VARIABLE, "slow"), ("CHECK_TIME_LIMITS", enabled)];
+        let (code, output) = run_runner("local", "sample", "sample fixture", &environment);
         assert_eq!(code, expected, "{output}");
     }
 }
 
 #[test]
 fn a_self_scheduled_suite_that_reports_no_result_fails() {
-    let (code, output) = run("lab", "e2e", "e2e fixture", &[]);
+    let (code, output) = run_runner("lab", "e2e", "e2e fixture", &[]);
     assert!(code == 1 && output.contains("FAILED   e2e fixture"), "{output}");
 }
 
 #[test]
 fn a_run_without_tests_is_an_error() {
     for (tier, suite, filter) in [("local", "sample", "no such test"), ("local", "e2e", ""), ("lab", "sample", "")] {
-        let (code, output) = run(tier, suite, filter, &[]);
+        let (code, output) = run_runner(tier, suite, filter, &[]);
         assert!(code == 2 && output.contains("no test matches"), "{tier} {suite}: {output}");
     }
 }

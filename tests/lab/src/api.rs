@@ -1,4 +1,4 @@
-//! The Kubernetes API as the lab's administrator uses it, from the ops host: one call at a time, each awaited.
+//! A blocking Kubernetes API client with the lab administrator's credentials, which runs on the ops host.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,87 +9,88 @@ use std::time::Duration;
 use hyper::Method;
 use serde_json::Value;
 
-use crate::https::{HttpsClient, HttpsError};
-use crate::layout::{Layout, Place};
+use crate::https::{LabHttpsClient, LabHttpsError};
+use crate::layout::{LabLayout, LabNamespace};
 use crate::system::namespace::{self, NamespaceError};
 
-/// For one call; a large object takes a busy API server a few seconds.
-const DEADLINE: Duration = Duration::from_secs(10);
-/// The largest answer that is read.
-const BYTES_MAX: usize = 64 << 20;
+/// The timeout of one call; a large object takes a busy API server a few seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest response that is read.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Why a call did not succeed.
 #[derive(Debug, thiserror::Error)]
-pub enum ApiError {
-    /// There was no answer, or no client.
+pub enum KubeApiError {
+    /// There was no response, or the client could not be built.
     #[error(transparent)]
-    Https(#[from] HttpsError),
+    Https(#[from] LabHttpsError),
     /// The ops host is gone.
     #[error(transparent)]
     Namespace(#[from] NamespaceError),
-    /// No event loop.
+    /// The Tokio runtime could not be started.
     #[error("cannot start an event loop")]
     Runtime(#[source] std::io::Error),
-    /// The API server said no.
-    #[error("the API server answers {status} for {path}: {said}")]
+    /// The API server returned an error status.
+    #[error("the API server answers {status} for {path}: {body}")]
     Refused {
-        /// What was asked for.
+        /// The requested path.
         path: String,
         /// The HTTP status.
         status: u16,
-        /// The beginning of its answer.
-        said: String,
+        /// The beginning of the response body.
+        body: String,
     },
 }
 
-/// One API server.
-pub(crate) struct Api {
-    client: HttpsClient,
-    ops: PathBuf,
+/// A client for one API server.
+pub(crate) struct KubeApiClient {
+    client: LabHttpsClient,
+    ops_namespace: PathBuf,
     address: SocketAddr,
 }
 
-impl Api {
-    pub(crate) fn at(layout: &Layout, address: SocketAddr) -> Result<Self, ApiError> {
-        let (authority, certificate) = (layout.certificate("kubernetes-ca"), layout.certificate("admin"));
-        let client = HttpsClient::new(&authority, &certificate, &layout.key("admin"))?;
-        Ok(Self { client, ops: layout.namespace(Place::Ops), address })
+impl KubeApiClient {
+    pub(crate) fn new(layout: &LabLayout, address: SocketAddr) -> Result<Self, KubeApiError> {
+        let (ca, certificate) = (layout.certificate("kubernetes-ca"), layout.certificate("admin"));
+        let client = LabHttpsClient::new(&ca, &certificate, &layout.key("admin"))?;
+        Ok(Self { client, ops_namespace: layout.namespace(LabNamespace::Ops), address })
     }
 
-    /// Creates an object, given as JSON, in the collection at `path`. One that exists already is as good.
-    pub(crate) fn create(&self, path: &str, object: &impl Display) -> Result<(), ApiError> {
+    /// Creates an object, given as JSON, in the collection at `path`. Succeeds if it already exists.
+    pub(crate) fn create(&self, path: &str, object: &impl Display) -> Result<(), KubeApiError> {
         match self.call(Method::POST, path, object.to_string().into_bytes()) {
-            Ok(_) | Err(ApiError::Refused { status: 409, .. }) => Ok(()),
+            Ok(_) | Err(KubeApiError::Refused { status: 409, .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// The body of what is at `path`.
-    pub(crate) fn get(&self, path: &str) -> Result<Vec<u8>, ApiError> {
+    /// Returns the response body for `path`.
+    pub(crate) fn get(&self, path: &str) -> Result<Vec<u8>, KubeApiError> {
         self.call(Method::GET, path, Vec::new())
     }
 
     /// Whether each node is Ready, by its name.
-    pub(crate) fn nodes(&self) -> Result<BTreeMap<String, bool>, ApiError> {
+    pub(crate) fn node_readiness(&self) -> Result<BTreeMap<String, bool>, KubeApiError> {
         let list: Value = serde_json::from_slice(&self.get("/api/v1/nodes")?).unwrap_or_default();
-        let node = |node: &Value| {
-            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-            let ready = conditions.any(|one| one["type"] == "Ready" && one["status"] == "True");
-            Some((node["metadata"]["name"].as_str()?.to_owned(), ready))
+        let readiness = |readiness: &Value| {
+            let mut conditions = readiness["status"]["conditions"].as_array().into_iter().flatten();
+            let ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+            Some((readiness["metadata"]["name"].as_str()?.to_owned(), ready))
         };
-        Ok(list["items"].as_array().into_iter().flatten().filter_map(node).collect())
+        Ok(list["items"].as_array().into_iter().flatten().filter_map(readiness).collect())
     }
 
-    fn call(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Vec<u8>, ApiError> {
-        let answer = namespace::inside(&self.ops, || -> Result<_, ApiError> {
+    fn call(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Vec<u8>, KubeApiError> {
+        let response = namespace::run_inside(&self.ops_namespace, || -> Result<_, KubeApiError> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let asked = self.client.ask_for(self.address, (method, path, body), BYTES_MAX, DEADLINE);
-            Ok(runtime.map_err(ApiError::Runtime)?.block_on(asked)?)
+            let request =
+                self.client.send_limited(self.address, (method, path, body), MAX_RESPONSE_BYTES, REQUEST_TIMEOUT);
+            Ok(runtime.map_err(KubeApiError::Runtime)?.block_on(request)?)
         })??;
-        if (200..300).contains(&answer.status) {
-            return Ok(answer.body.into());
+        if (200..300).contains(&response.status) {
+            return Ok(response.body.into());
         }
-        let said = String::from_utf8_lossy(&answer.body).chars().take(300).collect();
-        Err(ApiError::Refused { path: path.to_owned(), status: answer.status, said })
+        let body = String::from_utf8_lossy(&response.body).chars().take(300).collect();
+        Err(KubeApiError::Refused { path: path.to_owned(), status: response.status, body })
     }
 }

@@ -1,76 +1,76 @@
-//! A lab of etcds and API servers alone: no kubelet, no containerd, no machined, nobody who starts anything anew.
+//! A lab with only etcd and API servers: no kubelet, containerd or machined, and nothing that restarts a process.
 //!
-//! An API server under a kubelet waits longer after each death; here it is ready again after six seconds, so a death
-//! can be measured many times. Faults, mending and taking down are those of every lab. Left out: the VIP, which whoever
-//! measures puts where it is wanted, and healing: [`Lab::start_bare`] brings a part back.
+//! Under a kubelet, an API server backs off longer after each exit. Here it is ready again after six seconds, so a
+//! crash can be measured many times. Injecting and clearing faults and teardown work as in every lab. There is no VIP
+//! (the caller assigns it where needed) and no healing: [`Lab::start_bare`] restarts a component.
 
 use std::process::Command;
 use std::time::Instant;
 
-use crate::lab::{LOOK_AGAIN, Lab, LabError, UpOptions, WHOLE_DEADLINE};
-use crate::layout::{Node, Part, Place};
+use crate::lab::{Lab, LabError, LabUpOptions, POLL_INTERVAL, STARTUP_TIMEOUT};
+use crate::layout::{LabComponent, LabNamespace, LabNode};
 use crate::node::{etcd, pods};
 use crate::ready;
-use crate::system::process::leave_running;
+use crate::system::process::spawn_detached;
 
 impl Lab {
-    /// Raises three etcds and three API servers and waits until each is ready, about ten seconds.
-    pub fn up_bare(options: &UpOptions) -> Result<Self, LabError> {
+    /// Starts three etcd members and three API servers and waits until each is ready, about ten seconds.
+    pub fn up_bare(options: &LabUpOptions) -> Result<Self, LabError> {
         let (lab, programs, _lock) = Self::prepare(options)?;
-        for part in [Part::Etcd, Part::KubeApiserver] {
-            for node in Node::ALL {
-                lab.start_bare(node, part)?;
+        for component in [LabComponent::Etcd, LabComponent::KubeApiserver] {
+            for node in LabNode::CONTROL_PLANES {
+                lab.start_bare(node, component)?;
             }
         }
-        lab.await_ready(&Node::ALL)?;
+        lab.await_ready(&LabNode::CONTROL_PLANES)?;
         lab.mark_ready(programs, options)?;
         Ok(lab)
     }
 
-    /// Starts a dead part of a bare lab; anything but an API server is taken for an etcd.
-    pub fn start_bare(&self, node: Node, part: Part) -> Result<(), LabError> {
-        let began = Instant::now();
-        while self.runs(node, part) {
-            // Killed a moment ago: its port is free only when it is gone.
-            if began.elapsed() > WHOLE_DEADLINE {
-                return Err(LabError::Incomplete { part, node });
+    /// Starts an exited component of a bare lab. Anything but an API server is treated as etcd.
+    pub fn start_bare(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
+        let started = Instant::now();
+        while self.is_running(node, component) {
+            // It was just killed, and its port is free only once it has exited.
+            if started.elapsed() > STARTUP_TIMEOUT {
+                return Err(LabError::Incomplete { part: component, node });
             }
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        let mut command = self.command_in(Place::Node(node), &[]);
-        let line = match part {
-            // A visitor's cgroup of its own, so that it can be frozen without the node's etcd.
-            Part::KubeApiserver => pods::apiserver_line(self.layout(), node),
+        let mut command = self.command_in(LabNamespace::Node(node), &[]);
+        let args = match component {
+            // Runs in its own cgroup, so that it can be frozen without the node's etcd.
+            LabComponent::KubeApiserver => pods::apiserver_command(self.layout(), node),
             _ => {
-                command = self.command_in(Place::Node(node), &["--part", Part::Etcd.name()]);
+                command = self.command_in(LabNamespace::Node(node), &["--part", LabComponent::Etcd.name()]);
                 etcd::command(self.layout(), node)
             }
         };
-        command.args(line);
-        leave_running(command, &self.layout().log(node, part))?;
+        command.args(args);
+        spawn_detached(command, &self.layout().log(node, component))?;
         Ok(())
     }
 
-    /// Waits until the API servers of these nodes answer `/readyz` with 200.
-    pub fn await_ready(&self, nodes: &[Node]) -> Result<(), LabError> {
-        let addresses: Vec<_> = nodes.iter().map(|node| node.api()).collect();
-        let began = Instant::now();
+    /// Waits until the API servers of these nodes respond to `/readyz` with 200.
+    pub fn await_ready(&self, nodes: &[LabNode]) -> Result<(), LabError> {
+        let addresses: Vec<_> = nodes.iter().map(|node| node.api_address()).collect();
+        let started = Instant::now();
         loop {
-            let answers = ready::readiness(self.layout(), &addresses)?;
-            let late = nodes.iter().zip(answers).find(|(_, answer)| *answer != Ok(200));
-            match late {
+            let statuses = ready::readyz_statuses(self.layout(), &addresses)?;
+            let not_ready = nodes.iter().zip(statuses).find(|(_, status)| *status != Ok(200));
+            match not_ready {
                 None => return Ok(()),
-                Some((node, _)) if began.elapsed() > WHOLE_DEADLINE => {
-                    return Err(LabError::Incomplete { part: Part::KubeApiserver, node: *node });
+                Some((node, _)) if started.elapsed() > STARTUP_TIMEOUT => {
+                    return Err(LabError::Incomplete { part: LabComponent::KubeApiserver, node: *node });
                 }
-                Some(_) => std::thread::sleep(LOOK_AGAIN),
+                Some(_) => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }
 
-    /// `defib-lab exec` at a place, with options, up to where the program's own command line begins.
-    pub fn command_in(&self, place: Place, options: &[&str]) -> Command {
-        let mut command = Command::new(self.program_file());
+    /// Builds `defib-lab exec` for `place` with `options`, up to where the command's own arguments begin.
+    pub fn command_in(&self, place: LabNamespace, options: &[&str]) -> Command {
+        let mut command = Command::new(self.binary_path());
         command.arg("exec").args(options).args([place.name(), "--"]);
         command
     }

@@ -1,7 +1,7 @@
 //! The command line of the lab.
 //!
-//! Results go to stdout; what happens on the way goes to stderr. Exit codes: 0 done, 1 not (a drill that was not `ok`,
-//! too), 2 not understood. With `--output json` stdout holds one object and nothing else.
+//! Results go to stdout and progress to stderr. Exit codes: 0 success, 1 failure (including a drill that was not `ok`),
+//! 2 usage error. With `--output json`, stdout holds exactly one object.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,12 +10,17 @@ use std::process::ExitCode;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use defib_lab::drill::{self, DRILLS, DrillOptions, ManyOptions, Told};
-use defib_lab::fault::{Kind, NotAFault};
-use defib_lab::layout::{API_PORT, DEVICE, GATEWAY, Host, NotANode, NotAPlace, OPS, PROXMOX_PORT, VIP};
-use defib_lab::proxmox::{self, AloneOptions, Estate, EstateFile, Release, Serving, Work};
+use defib_lab::drill::{self, DRILLS, DrillOptions, DrillSeriesOptions, TimelineOutput};
+use defib_lab::fault::{LabFaultKind, ParseFaultError};
+use defib_lab::layout::{
+    API_PORT, GATEWAY, LabHypervisorHost, NETWORK_DEVICE, OPS_ADDRESS, PROXMOX_PORT, ParseNamespaceError,
+    ParseNodeError, VIP,
+};
+use defib_lab::proxmox::{
+    self, GuestWorkload, InventoryFile, ProxmoxEndpoints, ProxmoxInventory, ProxmoxRelease, StandaloneOptions,
+};
 use defib_lab::vip::VipAgentOptions;
-use defib_lab::{Fault, Joined, Lab, Layout, Node, Part, Place, UpOptions, status};
+use defib_lab::{ExecTarget, Lab, LabComponent, LabFault, LabLayout, LabNamespace, LabNode, LabUpOptions, status};
 use serde::Serialize;
 
 #[derive(Parser)]
@@ -24,16 +29,16 @@ use serde::Serialize;
     version,
     about = "A control plane of real parts on this machine, to break and to recover"
 )]
-struct Cli {
+struct LabCli {
     /// How results are printed.
-    #[arg(long, global = true, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, global = true, value_enum, default_value_t = LabOutputFormat::Text)]
+    output: LabOutputFormat,
     #[command(subcommand)]
-    command: Task,
+    command: LabCommand,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Output {
+enum LabOutputFormat {
     /// For people.
     Text,
     /// One JSON object.
@@ -41,7 +46,7 @@ enum Output {
 }
 
 #[derive(Subcommand)]
-enum Task {
+enum LabCommand {
     /// Find, install or build etcd, Kubernetes and what comes from Talos (once, some minutes)
     Build {
         /// What only tests need, too: real Talos, the clients of Kubernetes, etcd and Proxmox VE, and axe-core
@@ -74,11 +79,11 @@ enum Task {
         /// starve-ops. Of a node's virtual machine: hang-qemu, kill-qemu, pause-vm, lock-vm, lock-vm=LOCK, move-vm,
         /// ha-error. Of the Proxmox hosts: noisy-neighbours, hungry-neighbours, lose-host, cut-host, hang-pvestatd,
         /// lose-quorum
-        #[arg(value_parser = fault)]
-        fault: Kind,
+        #[arg(value_parser = parse_fault)]
+        fault: LabFaultKind,
         /// cp1, cp2, cp3, worker1 or worker2
-        #[arg(value_parser = node)]
-        node: Option<Node>,
+        #[arg(value_parser = parse_node)]
+        node: Option<LabNode>,
         /// Break it for a `defib-lab proxmox` that runs alone, by its state file
         #[arg(long, value_name = "FILE")]
         state: Option<PathBuf>,
@@ -90,33 +95,33 @@ enum Task {
         state: Option<PathBuf>,
     },
     /// Answer as two hosts of Proxmox VE, without a lab and without root: the guests are a model
-    Proxmox(Alone),
+    Proxmox(StandaloneProxmoxArgs),
     /// Reboot a node: all of it is killed and booted again
     Reboot {
         /// Erase the data of its etcd meanwhile: it joins anew, once its old member is removed
         #[arg(long)]
         erase: bool,
         /// cp1, cp2 or cp3
-        #[arg(value_parser = node)]
-        node: Node,
+        #[arg(value_parser = parse_node)]
+        node: LabNode,
     },
     /// Play an outage and judge what comes back
-    Drill(Drill),
+    Drill(DrillArgs),
     /// Play an outage many times, with defib and without, and sum up
-    Repeat(Repeat),
+    Repeat(RepeatArgs),
     /// Have defib restart kubelets, take it away in the middle, and see whether they run again
-    LostCaller(LostCaller),
+    LostCaller(LostCallerArgs),
     /// Run a program on a node or on the ops host
     Exec {
         /// Count as this part of the node
-        #[arg(long, hide = true, value_parser = part)]
-        part: Option<Part>,
+        #[arg(long, hide = true, value_parser = parse_component)]
+        part: Option<LabComponent>,
         /// Leave the terminal
         #[arg(long, hide = true)]
         detach: bool,
         /// cp1, cp2, cp3, worker1, worker2, pve1, pve2, ops or bridge
-        #[arg(value_parser = place)]
-        place: Place,
+        #[arg(value_parser = parse_place)]
+        place: LabNamespace,
         /// The program and its arguments
         #[arg(last = true, required = true)]
         line: Vec<String>,
@@ -133,35 +138,35 @@ enum Task {
     #[command(hide = true)]
     Neighbour {
         id: u64,
-        #[arg(value_parser = work)]
-        work: Work,
+        #[arg(value_parser = parse_work)]
+        work: GuestWorkload,
     },
     #[command(hide = true)]
     Machined {
-        #[arg(value_parser = node)]
-        node: Node,
+        #[arg(value_parser = parse_node)]
+        node: LabNode,
     },
     #[command(hide = true)]
     Join {
-        #[arg(value_parser = node)]
-        node: Node,
+        #[arg(value_parser = parse_node)]
+        node: LabNode,
     },
     #[command(hide = true)]
     TalosImages,
     #[command(hide = true)]
     TalosNode {
-        #[arg(value_parser = node)]
-        node: Node,
+        #[arg(value_parser = parse_node)]
+        node: LabNode,
     },
     #[command(hide = true)]
     VipAgent {
-        #[arg(value_parser = node)]
-        node: Node,
+        #[arg(value_parser = parse_node)]
+        node: LabNode,
     },
 }
 
 #[derive(Args)]
-struct Alone {
+struct StandaloneProxmoxArgs {
     /// Where the host pve1 listens; port 0 is any free one
     #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, PROXMOX_PORT)))]
     listen: SocketAddr,
@@ -175,12 +180,12 @@ struct Alone {
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
     /// Answer as Proxmox VE 8.3 or 9.2: 8.3 tells the text of an error in the status line alone
-    #[arg(long, value_parser = release, default_value = "9.2")]
-    release: Release,
+    #[arg(long, value_parser = parse_release, default_value = "9.2")]
+    release: ProxmoxRelease,
 }
 
 #[derive(Args)]
-struct Drill {
+struct DrillArgs {
     /// Which one
     #[arg(value_parser = DRILLS)]
     name: String,
@@ -199,7 +204,7 @@ struct Drill {
 }
 
 #[derive(Args)]
-struct Repeat {
+struct RepeatArgs {
     /// Which one
     #[arg(value_parser = [drill::BACK_OFF, drill::HOST_STARVED, drill::INCIDENT_A, drill::INCIDENT_B])]
     name: String,
@@ -231,7 +236,7 @@ struct Repeat {
 }
 
 #[derive(Args)]
-struct LostCaller {
+struct LostCallerArgs {
     /// How many rounds, of half a minute each
     #[arg(long, value_name = "N", default_value_t = 10)]
     rounds: u64,
@@ -243,45 +248,48 @@ struct LostCaller {
     keep: Option<PathBuf>,
 }
 
-fn node(text: &str) -> Result<Node, NotANode> {
+fn parse_node(text: &str) -> Result<LabNode, ParseNodeError> {
     text.parse()
 }
 
-fn place(text: &str) -> Result<Place, NotAPlace> {
+fn parse_place(text: &str) -> Result<LabNamespace, ParseNamespaceError> {
     text.parse()
 }
 
-fn fault(text: &str) -> Result<Kind, NotAFault> {
+fn parse_fault(text: &str) -> Result<LabFaultKind, ParseFaultError> {
     text.parse()
 }
 
-fn work(text: &str) -> Result<Work, String> {
-    Work::ALL.into_iter().find(|work| work.name() == text).ok_or_else(|| format!("there is no work {text:?}"))
+fn parse_work(text: &str) -> Result<GuestWorkload, String> {
+    GuestWorkload::ALL.into_iter().find(|work| work.name() == text).ok_or_else(|| format!("there is no work {text:?}"))
 }
 
-fn release(text: &str) -> Result<Release, String> {
+fn parse_release(text: &str) -> Result<ProxmoxRelease, String> {
     match text {
-        "8.3" => Ok(Release::V8),
-        "9.2" => Ok(Release::V9),
+        "8.3" => Ok(ProxmoxRelease::V8),
+        "9.2" => Ok(ProxmoxRelease::V9),
         _ => Err("8.3 and 9.2 are known".to_owned()),
     }
 }
 
-fn part(text: &str) -> Result<Part, String> {
-    Part::ALL.into_iter().find(|part| part.name() == text).ok_or_else(|| format!("there is no part {text:?}"))
+fn parse_component(text: &str) -> Result<LabComponent, String> {
+    LabComponent::ALL
+        .into_iter()
+        .find(|component| component.name() == text)
+        .ok_or_else(|| format!("there is no part {text:?}"))
 }
 
-/// What could not be done, for the one place that prints it.
-type Trouble = Box<dyn std::error::Error>;
+/// Any error, printed in `main`.
+type CliError = Box<dyn std::error::Error>;
 
-/// Parses, does, and prints what went wrong.
+/// Parses the arguments, runs the command, and prints any error.
 pub(crate) fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = LabCli::parse();
     match run(cli) {
         Ok(code) => code,
-        Err(trouble) => {
-            eprint!("defib-lab: {trouble}");
-            let mut cause = trouble.source();
+        Err(error) => {
+            eprint!("defib-lab: {error}");
+            let mut cause = error.source();
             while let Some(next) = cause {
                 eprint!(": {next}");
                 cause = next.source();
@@ -292,88 +300,99 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-fn build(json: bool, judges: bool) -> Result<(), Trouble> {
-    let mut programs = defib_lab::provide_programs(&say)?;
+fn build_binaries(json: bool, judges: bool) -> Result<(), CliError> {
+    let mut programs = defib_lab::provide_programs(&print_progress)?;
     if judges {
-        programs.extend(defib_lab::provide_judges(&say)?);
-        programs.extend(defib_lab::provide_clients(&say)?);
-        programs.extend(defib_lab::provide_talos(&say)?);
-        programs.extend(defib_lab::provide_proxmox_judges(&say)?);
-        programs.push(defib_lab::provide_axe(&say)?);
+        programs.extend(defib_lab::provide_reference_clients(&print_progress)?);
+        programs.extend(defib_lab::provide_clients(&print_progress)?);
+        programs.extend(defib_lab::provide_talos(&print_progress)?);
+        programs.extend(defib_lab::provide_proxmox_clients(&print_progress)?);
+        programs.push(defib_lab::provide_axe(&print_progress)?);
     }
-    print_done(json, &programs, "every program is there");
+    print_result(json, &programs, "every program is there");
     Ok(())
 }
 
-fn run(cli: Cli) -> Result<ExitCode, Trouble> {
-    let json = cli.output == Output::Json;
+fn run(cli: LabCli) -> Result<ExitCode, CliError> {
+    let json = cli.output == LabOutputFormat::Json;
     match cli.command {
-        Task::Build { judges } => build(json, judges)?,
-        Task::Up { back_off_cap, in_memory, talos, workers } => {
-            let lab = Lab::up(&UpOptions { say, back_off_cap_s: back_off_cap, in_memory, talos, workers })?;
-            print_done(json, &lab.about(), &usage(lab.layout()));
+        LabCommand::Build { judges } => build_binaries(json, judges)?,
+        LabCommand::Up { back_off_cap, in_memory, talos, workers } => {
+            let lab = Lab::up(&LabUpOptions {
+                progress: print_progress,
+                back_off_cap_s: back_off_cap,
+                in_memory,
+                talos,
+                workers,
+            })?;
+            print_result(json, &lab.metadata(), &usage(lab.layout()));
         }
-        Task::Down => {
-            Lab::clear()?;
-            print_done(json, &serde_json::json!({ "down": true }), "nothing of the lab remains");
+        LabCommand::Down => {
+            Lab::tear_down()?;
+            print_result(json, &serde_json::json!({ "down": true }), "nothing of the lab remains");
         }
-        Task::Status => {
-            let status = status::of(&Lab::attach()?)?;
-            print_done(json, &status, &status.table());
+        LabCommand::Status => {
+            let status = status::collect(&Lab::attach()?)?;
+            print_result(json, &status, &status.render_table());
         }
-        Task::Break { fault, node, state } => {
-            let fault = fault.on(node).ok_or("this fault needs a node: cp1, cp2 or cp3")?;
-            break_(fault, state)?;
-            print_done(json, &serde_json::json!({ "broken": fault.to_string() }), &format!("broken: {fault}"));
+        LabCommand::Break { fault, node, state } => {
+            let fault = fault.on_node(node).ok_or("this fault needs a node: cp1, cp2 or cp3")?;
+            inject_fault(fault, state)?;
+            print_result(json, &serde_json::json!({ "broken": fault.to_string() }), &format!("broken: {fault}"));
         }
-        Task::Heal { state } => {
+        LabCommand::Heal { state } => {
             match state {
-                Some(state) => drop(EstateFile::at(state).change(Estate::heal)?),
+                Some(state) => drop(InventoryFile::new(state).change(ProxmoxInventory::heal)?),
                 None => Lab::attach()?.heal()?,
             }
-            print_done(json, &serde_json::json!({ "healed": true }), "all is mended and serves");
+            print_result(json, &serde_json::json!({ "healed": true }), "all is mended and serves");
         }
-        Task::Reboot { node, erase: true } => {
-            Lab::attach()?.erase(node)?;
+        LabCommand::Reboot { node, erase: true } => {
+            Lab::attach()?.erase_and_reboot(node)?;
             let text = format!("{node} boots, without the data of its etcd");
-            print_done(json, &serde_json::json!({ "erased": node.name() }), &text);
+            print_result(json, &serde_json::json!({ "erased": node.name() }), &text);
         }
-        Task::Reboot { node, erase: false } => {
+        LabCommand::Reboot { node, erase: false } => {
             Lab::attach()?.reboot(node)?;
-            print_done(json, &serde_json::json!({ "rebooted": node.name() }), &format!("{node} boots"));
+            print_result(json, &serde_json::json!({ "rebooted": node.name() }), &format!("{node} boots"));
         }
-        Task::Drill(asked) => return drill(asked, json),
-        Task::Repeat(asked) => return repeat(asked, json),
-        Task::LostCaller(LostCaller { rounds, defib, keep }) => {
-            let options = drill::LostCallerOptions { rounds, defib, keep };
-            let played = drill::lost_callers(&options, if json { say } else { |line| println!("{line}") })?;
-            print_done(json, &played, &played.words());
-            return Ok(if played.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        LabCommand::Drill(args) => return run_drill(args, json),
+        LabCommand::Repeat(args) => return run_repeat(args, json),
+        LabCommand::LostCaller(LostCallerArgs { rounds, defib, keep }) => {
+            let options = drill::LostCallerOptions { rounds, defib, artifacts_dir: keep };
+            let result =
+                drill::run_lost_caller(&options, if json { print_progress } else { |line| println!("{line}") })?;
+            print_result(json, &result, &result.summary());
+            return Ok(if result.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
-        Task::Exec { part, detach, place, line } => {
+        LabCommand::Exec { part, detach, place, line } => {
             let (program, arguments) = line.split_first().ok_or("no program is named")?;
-            return Err(defib_lab::exec(Joined { place, part, detach }, program, arguments).into());
+            return Err(
+                defib_lab::exec(ExecTarget { location: place, component: part, detach }, program, arguments).into()
+            );
         }
-        Task::Relay { port } => defib_lab::relay(port)?,
-        Task::Proxmox(asked) => answer_alone(asked, json)?,
-        Task::ProxmoxHosts => proxmox::run_hosts()?,
-        Task::Collector => drill::collect()?,
-        Task::Neighbour { id, work } => proxmox::run_neighbour(id, work)?,
-        Task::Join { node } => defib_lab::run_join(node)?,
-        Task::Machined { node } => defib_lab::run_machined(node, &defib_lab::program()?)?,
-        Task::TalosImages => defib_lab::serve_images()?,
-        Task::TalosNode { node } => return Err(defib_lab::become_talos_node(node).err().ok_or("it has ended")?.into()),
-        Task::VipAgent { node } => defib_lab::vip::run(vip_agent(node))?,
+        LabCommand::Relay { port } => defib_lab::relay(port)?,
+        LabCommand::Proxmox(args) => serve_standalone_proxmox(args, json)?,
+        LabCommand::ProxmoxHosts => proxmox::run_hosts()?,
+        LabCommand::Collector => drill::run_collector()?,
+        LabCommand::Neighbour { id, work } => proxmox::run_neighbour(id, work)?,
+        LabCommand::Join { node } => defib_lab::run_join(node)?,
+        LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
+        LabCommand::TalosImages => defib_lab::serve_images()?,
+        LabCommand::TalosNode { node } => {
+            return Err(defib_lab::become_talos_node(node).err().ok_or("it has ended")?.into());
+        }
+        LabCommand::VipAgent { node } => defib_lab::vip::run(vip_agent_options(node))?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// In the lab, or for a Proxmox that runs alone.
-fn break_(fault: Fault, state: Option<PathBuf>) -> Result<(), Trouble> {
+/// Injects the fault into the lab, or into a standalone Proxmox if `state` is given.
+fn inject_fault(fault: LabFault, state: Option<PathBuf>) -> Result<(), CliError> {
     match (state, fault) {
-        (None, _) => Lab::attach()?.break_(fault)?,
-        (Some(state), Fault::Beneath(beneath, node)) => {
-            EstateFile::at(state).change(|estate| beneath.set(estate, node, true))?;
+        (None, _) => Lab::attach()?.inject_fault(fault)?,
+        (Some(state), LabFault::Hypervisor(host_fault, node)) => {
+            InventoryFile::new(state).change(|inventory| host_fault.set(inventory, node, true))?;
         }
         (Some(_), _) => {
             return Err("a Proxmox that runs alone has no nodes: `defib-lab break --help` lists its faults".into());
@@ -382,18 +401,18 @@ fn break_(fault: Fault, state: Option<PathBuf>) -> Result<(), Trouble> {
     Ok(())
 }
 
-fn answer_alone(asked: Alone, json: bool) -> Result<(), Trouble> {
-    let Alone { listen, beside, ca_out: ca, state, release } = asked;
-    let estate = state.unwrap_or_else(|| ca.with_extension("state.json"));
-    let ready = |serving: &Serving| print_done(json, serving, &alone_usage(serving));
-    proxmox::run_alone(AloneOptions { listen, beside, ca, estate, release }, ready)?;
+fn serve_standalone_proxmox(args: StandaloneProxmoxArgs, json: bool) -> Result<(), CliError> {
+    let StandaloneProxmoxArgs { listen, beside, ca_out: ca, state, release } = args;
+    let inventory = state.unwrap_or_else(|| ca.with_extension("state.json"));
+    let ready = |serving: &ProxmoxEndpoints| print_result(json, serving, &standalone_usage(serving));
+    proxmox::run_standalone(StandaloneOptions { listen, pve2_listen: beside, ca, inventory, release }, ready)?;
     Ok(())
 }
 
-fn alone_usage(serving: &Serving) -> String {
+fn standalone_usage(serving: &ProxmoxEndpoints) -> String {
     let hosts: Vec<String> = serving.hosts.iter().map(|(host, address)| format!("{host} https://{address}")).collect();
     let tokens: String = serving.tokens.iter().map(|(name, secret)| format!("  {name}={secret}\n")).collect();
-    let (ca, state) = (serving.ca.display(), serving.estate.display());
+    let (ca, state) = (serving.ca.display(), serving.inventory.display());
     format!(
         "
 Proxmox VE with modelled guests: no machine is behind them. {hosts}
@@ -409,16 +428,16 @@ It answers until you stop it.
     )
 }
 
-fn drill(asked: Drill, json: bool) -> Result<ExitCode, Trouble> {
+fn run_drill(args: DrillArgs, json: bool) -> Result<ExitCode, CliError> {
     let verdict = drill::run(&DrillOptions {
-        name: asked.name,
-        with_defib: !asked.without_defib,
-        defib: asked.defib,
-        keep: asked.keep,
-        told: match (json, asked.brief) {
-            (true, _) => Told::Stderr,
-            (false, true) => Told::Brief,
-            (false, false) => Told::Stdout,
+        name: args.name,
+        with_defib: !args.without_defib,
+        defib: args.defib,
+        artifacts_dir: args.keep,
+        output: match (json, args.brief) {
+            (true, _) => TimelineOutput::Stderr,
+            (false, true) => TimelineOutput::Brief,
+            (false, false) => TimelineOutput::Stdout,
         },
     })?;
     if json {
@@ -427,52 +446,52 @@ fn drill(asked: Drill, json: bool) -> Result<ExitCode, Trouble> {
     Ok(if verdict.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn repeat(asked: Repeat, json: bool) -> Result<ExitCode, Trouble> {
-    let append = asked.append.is_some();
-    let options = ManyOptions {
-        name: asked.name,
-        with_defib: asked.with_defib,
-        without_defib: asked.without_defib,
-        defib: asked.defib,
-        keep: asked.append.or(asked.keep).ok_or("no folder is named")?,
+fn run_repeat(args: RepeatArgs, json: bool) -> Result<ExitCode, CliError> {
+    let append = args.append.is_some();
+    let options = DrillSeriesOptions {
+        name: args.name,
+        with_defib: args.with_defib,
+        without_defib: args.without_defib,
+        defib: args.defib,
+        artifacts_dir: args.append.or(args.keep).ok_or("no folder is named")?,
         append,
     };
-    std::fs::create_dir_all(&options.keep)?;
-    // Told as it comes: thirteen runs take an hour.
-    let many = drill::many(&options, if json { say } else { |line| println!("{line}") })?;
-    print_done(json, &many, &many.table());
-    Ok(if many.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    std::fs::create_dir_all(&options.artifacts_dir)?;
+    // Report progress immediately: thirteen runs take an hour.
+    let summary = drill::run_series(&options, if json { print_progress } else { |line| println!("{line}") })?;
+    print_result(json, &summary, &summary.render_table());
+    Ok(if summary.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn vip_agent(node: Node) -> VipAgentOptions {
-    let layout = Layout::default();
+fn vip_agent_options(node: LabNode) -> VipAgentOptions {
+    let layout = LabLayout::default();
     VipAgentOptions {
         node: node.to_string(),
         vip: VIP,
-        device: DEVICE.to_owned(),
-        api: node.api(),
-        authority: layout.certificate("kubernetes-ca"),
+        device: NETWORK_DEVICE.to_owned(),
+        api: node.api_address(),
+        ca: layout.certificate("kubernetes-ca"),
         certificate: layout.certificate("vip"),
         key: layout.key("vip"),
     }
 }
 
-fn say(line: &str) {
+fn print_progress(line: &str) {
     eprintln!("{line}");
 }
 
-fn print_done(json: bool, object: &impl Serialize, text: &str) {
+fn print_result(json: bool, object: &impl Serialize, text: &str) {
     let line = if json { serde_json::to_string(object).ok() } else { None };
     println!("{}", line.as_deref().unwrap_or(text.trim_end()));
 }
 
-fn usage(layout: &Layout) -> String {
-    let run = layout.run().display();
+fn usage(layout: &LabLayout) -> String {
+    let run = layout.run_dir().display();
     let nodes: Vec<String> = layout.nodes().map(|node| format!("{node} {}", node.address())).collect();
     format!(
         "
 The lab is up: {nodes}; VIP {VIP}:{API_PORT}; gateway and canary {GATEWAY}.
-Nothing of it can be reached from this machine but through the ops host, {OPS}:
+Nothing of it can be reached from this machine but through the ops host, {OPS_ADDRESS}:
 
   defib-lab exec ops -- PROGRAM …                       run a program there
   defib-lab exec ops -- defib run --config {config}
@@ -489,10 +508,10 @@ Logs: {run}/cpN/*.log; calls of each machined: {run}/cpN/calls.jsonl; certificat
         nodes = nodes.join(", "),
         config = layout.config().display(),
         talos = layout.talosconfig().display(),
-        own = Node::Cp1.address(),
+        own = LabNode::Cp1.address(),
         kube = layout.kubeconfig().display(),
         pki = layout.pki().display(),
-        pve1 = Host::Pve1.address(),
-        pve2 = Host::Pve2.address(),
+        pve1 = LabHypervisorHost::Pve1.address(),
+        pve2 = LabHypervisorHost::Pve2.address(),
     )
 }

@@ -1,17 +1,17 @@
-//! Becoming a program in a place of the lab: its namespace, its cgroup, and then the program instead of ourselves.
+//! Executes a binary at a location in the lab: joins its namespace and cgroup, then replaces this process.
 //!
-//! A program of its own does it, because doing it between fork and exec would take unsafe code. Everything that is
-//! started so is in a cgroup of the lab's, where a teardown finds it.
+//! A separate binary does this, because doing it between fork and exec would take unsafe code. Everything started this
+//! way is in one of the lab's cgroups, where a teardown finds it.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::layout::{Layout, Part, Place, cgroup, lab};
-use crate::system::cgroup::{CgroupError, Cgroups};
+use crate::layout::{LabComponent, LabLayout, LabNamespace, lab_name, node_cgroup};
+use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::namespace::{self, NamespaceError};
 use crate::system::throttle;
 
-/// Why the program did not start.
+/// Why the binary did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecError {
     /// The namespace could not be joined.
@@ -20,52 +20,47 @@ pub enum ExecError {
     /// The cgroup could not be joined.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// A session of its own was refused.
+    /// A new session could not be created.
     #[error("cannot detach from the terminal")]
     Detach(#[source] nix::errno::Errno),
-    /// The program could not be run.
+    /// The binary could not be run.
     #[error("cannot run {program}")]
-    Run {
-        /// The program.
-        program: String,
-        /// The system's reason.
-        source: std::io::Error,
-    },
+    Run { program: String, source: std::io::Error },
 }
 
-/// Where to become a program.
+/// Where to execute a binary.
 #[derive(Clone, Copy, Debug)]
-pub struct Joined {
-    /// Whose namespace, and whose cgroup.
-    pub place: Place,
-    /// The part of the node as which the program counts; none for a visitor's.
-    pub part: Option<Part>,
-    /// Whether to leave the caller's terminal, so that its end does not end the program.
+pub struct ExecTarget {
+    /// The location whose namespace and cgroup are joined.
+    pub location: LabNamespace,
+    /// The node component that the process counts as; `None` for an unrelated process.
+    pub component: Option<LabComponent>,
+    /// Whether to detach from the caller's terminal, so that closing it does not end the process.
     pub detach: bool,
 }
 
-/// Turns this process into the program; returns only when that fails. For processes of one thread.
-pub fn exec(joined: Joined, program: &str, arguments: &[String]) -> ExecError {
-    if let Err(e) = join(joined) {
+/// Replaces this process with the binary; returns only on failure. For single-threaded processes.
+pub fn exec(target: ExecTarget, program: &str, arguments: &[String]) -> ExecError {
+    if let Err(e) = join_target(target) {
         return e;
     }
     let source = Command::new(program).args(arguments).exec();
     ExecError::Run { program: program.to_owned(), source }
 }
 
-pub(crate) fn join(joined: Joined) -> Result<(), ExecError> {
-    let cgroups = Cgroups::of_this_machine()?;
-    let name = match (joined.place, joined.part) {
-        (Place::Node(node), Some(part)) => cgroup(node, Some(part)),
-        // Processes live in leaves only, so visitors have one too.
-        (Place::Node(node), None) => format!("{}/visitors", cgroup(node, None)),
-        (place, _) => format!("{}/{}/visitors", lab(), place.name()),
+pub(crate) fn join_target(target: ExecTarget) -> Result<(), ExecError> {
+    let cgroups = CgroupHierarchies::detect()?;
+    let name = match (target.location, target.component) {
+        (LabNamespace::Node(node), Some(component)) => node_cgroup(node, Some(component)),
+        // Processes may only be in leaf cgroups, so unrelated processes get one too.
+        (LabNamespace::Node(node), None) => format!("{}/visitors", node_cgroup(node, None)),
+        (location, _) => format!("{}/{}/visitors", lab_name(), location.name()),
     };
     cgroups.create(&name)?;
-    throttle::come_first(&cgroups, lab())?;
-    namespace::enter(&Layout::default().namespace(joined.place))?;
+    throttle::prioritize_cpu(&cgroups, lab_name())?;
+    namespace::enter(&LabLayout::default().namespace(target.location))?;
     cgroups.join(&name)?;
-    if joined.detach {
+    if target.detach {
         nix::unistd::setsid().map_err(ExecError::Detach)?;
     }
     Ok(())

@@ -1,14 +1,16 @@
-//! What a lab gives to those who use it, beside the talosconfig: a kubeconfig, and configurations for defib.
+//! Writes the files for users of the lab, other than the talosconfig: a kubeconfig, and configurations for defib.
 
-use crate::layout::{API_PORT, GATEWAY, Host, LIFELINE, Layout, Node, PROXMOX_PORT, VIP};
-use crate::node::{FilesError, kubeconfig, put};
+use crate::layout::{
+    API_FALLBACK_ADDRESS, API_PORT, GATEWAY, LabHypervisorHost, LabLayout, LabNode, PROXMOX_PORT, VIP,
+};
+use crate::node::{NodeFileError, render_kubeconfig, write_file};
 
-/// The playbook that the drill needs, as it is shipped.
+/// The built-in playbook that the drill needs.
 const PLAYBOOK: &str = include_str!("../../../playbooks/restart-kubelet.yaml");
-/// What is shortened in the drill's copy, and what stands there instead.
+/// The requirement that the drill's copy shortens, and its replacement.
 const SETTLED: (&str, &str) = ("pod-settled: 5m", "pod-settled: 20s");
-/// The shipped playbooks that a configuration can allow without a hypervisor.
-const ARMABLE: [&str; 13] = [
+/// The built-in playbooks that a configuration can allow without a hypervisor.
+const NON_HYPERVISOR_PLAYBOOKS: [&str; 13] = [
     "restart-kubelet",
     "restart-apiserver",
     "reclaim-space",
@@ -24,48 +26,50 @@ const ARMABLE: [&str; 13] = [
     "reboot-unrevived",
 ];
 
-/// Why a file is not there.
+/// Why a file could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum UserFilesError {
-    /// It could not be written.
+    /// The file could not be written.
     #[error(transparent)]
-    Write(#[from] FilesError),
-    /// The shipped playbook is not what the drill shortens.
+    Write(#[from] NodeFileError),
+    /// The built-in playbook lacks the text that the drill shortens.
     #[error("playbooks/restart-kubelet.yaml does not hold {:?} exactly once, so the drill cannot shorten it", SETTLED.0)]
     Playbook,
 }
 
-/// Writes them all.
-pub(crate) fn write(layout: &Layout) -> Result<(), UserFilesError> {
-    put(&layout.kubeconfig(), &kubeconfig(layout, &format!("https://{VIP}:{API_PORT}"), "admin"))?;
-    put(&layout.config(), &config("observe", "journal", None, &[]))?;
-    put(&layout.drill_config(), &config("act", "drill-journal", Some("drill-playbooks"), &[]))?;
-    put(&layout.drill_playbooks().join("restart-kubelet.yaml"), &drill_playbook(PLAYBOOK)?)?;
+/// Writes all files.
+pub(crate) fn write_user_files(layout: &LabLayout) -> Result<(), UserFilesError> {
+    write_file(&layout.kubeconfig(), &render_kubeconfig(layout, &format!("https://{VIP}:{API_PORT}"), "admin"))?;
+    write_file(&layout.config(), &render_config("observe", "journal", None, &[]))?;
+    write_file(&layout.drill_config(), &render_config("act", "drill-journal", Some("drill-playbooks"), &[]))?;
+    write_file(&layout.drill_playbooks().join("restart-kubelet.yaml"), &drill_playbook(PLAYBOOK)?)?;
     Ok(())
 }
 
-/// Has the drill's defib ask the Proxmox beneath the nodes, too, and allows it these playbooks besides.
-pub(crate) fn drill_beneath(layout: &Layout, playbooks: &[&str]) -> Result<(), UserFilesError> {
-    Ok(put(&layout.drill_config(), &config("act", "drill-journal", Some("drill-playbooks"), playbooks))?)
+/// Configures the drill's defib to probe the Proxmox hypervisor too, and additionally allows these playbooks.
+pub(crate) fn write_hypervisor_config(layout: &LabLayout, playbooks: &[&str]) -> Result<(), UserFilesError> {
+    Ok(write_file(&layout.drill_config(), &render_config("act", "drill-journal", Some("drill-playbooks"), playbooks))?)
 }
 
-/// Allows the drill's defib every playbook that goes through Talos or etcd and may start by itself, reboots too.
-pub(crate) fn drill_fully_armed(layout: &Layout) -> Result<(), UserFilesError> {
-    let text = config("act", "drill-journal", Some("drill-playbooks"), &[]);
-    Ok(put(&layout.drill_config(), &text.replace("[restart-kubelet]", &format!("[{}]", ARMABLE.join(", "))))?)
+/// Allows the drill's defib every playbook that acts through Talos or etcd and may start automatically, including
+/// reboots.
+pub(crate) fn write_allow_all_config(layout: &LabLayout) -> Result<(), UserFilesError> {
+    let text = render_config("act", "drill-journal", Some("drill-playbooks"), &[]);
+    Ok(write_file(
+        &layout.drill_config(),
+        &text.replace("[restart-kubelet]", &format!("[{}]", NON_HYPERVISOR_PLAYBOOKS.join(", "))),
+    )?)
 }
 
-/// `beneath`: what may be done through the Proxmox beneath the nodes; it is asked where there is any.
-fn config(mode: &str, journal: &str, playbooks: Option<&str>, beneath: &[&str]) -> String {
-    let playbooks = playbooks.map_or_else(String::new, |folder| {
-        format!(
-            "# Replaces a shipped playbook by name: the drill's is less patient, and says why.\nplaybooks: {folder}\n"
-        )
+/// `vm_playbooks` lists the playbooks that may act through Proxmox. The hypervisor is configured only if there are any.
+fn render_config(mode: &str, journal: &str, playbooks: Option<&str>, vm_playbooks: &[&str]) -> String {
+    let playbooks = playbooks.map_or_else(String::new, |dir| {
+        format!("# Replaces a shipped playbook by name: the drill's is less patient, and says why.\nplaybooks: {dir}\n")
     });
-    // What is less patient than the shipped playbook is another one, which no drill has proved.
-    let arm = if playbooks.is_empty() { "arm" } else { "arm-unproven" };
-    let armed = [&["restart-kubelet"], beneath].concat().join(", ");
-    let endpoints = Host::ALL.map(|host| format!("https://{}:{PROXMOX_PORT}", host.address())).join(", ");
+    // A playbook with shorter delays than the built-in one is a different playbook, which no drill has proven.
+    let allow_key = if playbooks.is_empty() { "arm" } else { "arm-unproven" };
+    let allowed = [&["restart-kubelet"], vm_playbooks].concat().join(", ");
+    let endpoints = LabHypervisorHost::ALL.map(|host| format!("https://{}:{PROXMOX_PORT}", host.address())).join(", ");
     let hypervisors = format!(
         "hypervisors:
   rack1:
@@ -78,9 +82,11 @@ fn config(mode: &str, journal: &str, playbooks: Option<&str>, beneath: &[&str]) 
 "
     );
     let (hypervisors, hypervisor) =
-        if beneath.is_empty() { ("", "") } else { (hypervisors.as_str(), "    hypervisor: rack1\n") };
-    let nodes: String =
-        Node::ALL.iter().map(|node| format!("      - {{ name: {node}, address: {} }}\n", node.address())).collect();
+        if vm_playbooks.is_empty() { ("", "") } else { (hypervisors.as_str(), "    hypervisor: rack1\n") };
+    let nodes: String = LabNode::CONTROL_PLANES
+        .iter()
+        .map(|node| format!("      - {{ name: {node}, address: {} }}\n", node.address()))
+        .collect();
     format!(
         "# defib's configuration for the lab, written by `defib-lab up`. Paths are relative to this file.
 # observe: say what is wrong and what would be done. act: do it, for the playbooks that are armed.
@@ -94,7 +100,7 @@ canaries: [\"{GATEWAY}:9\"]
   - name: lab
 {hypervisor}    vip: {VIP}:{API_PORT}
     # What may be done without asking; only in mode act.
-    {arm}: [{armed}]
+    {allow_key}: [{allowed}]
     nodes:
 {nodes}    kubernetes: {{ ca: pki/kubernetes-ca.crt, \
     certificate: pki/defib-kubernetes.crt, key: pki/defib-kubernetes.key }}
@@ -103,22 +109,22 @@ canaries: [\"{GATEWAY}:9\"]
     # An address on the ops host that leads to a ready API server whatever the VIP does, and a kubeconfig for it.
     lifeline: {{ listen: \"{lifeline}\", kubeconfig: {{ file: lifeline.kubeconfig, from: kubeconfig }} }}
 ",
-        lifeline = std::net::SocketAddr::from(LIFELINE),
+        lifeline = std::net::SocketAddr::from(API_FALLBACK_ADDRESS),
     )
 }
 
-/// The shipped playbook with one duration shortened, and a comment that says so.
-fn drill_playbook(shipped: &str) -> Result<String, UserFilesError> {
-    let (patient, short) = SETTLED;
-    if shipped.matches(patient).count() != 1 {
+/// Returns the built-in playbook with one duration shortened, and a comment that says so.
+fn drill_playbook(builtin: &str) -> Result<String, UserFilesError> {
+    let (original, short) = SETTLED;
+    if builtin.matches(original).count() != 1 {
         return Err(UserFilesError::Playbook);
     }
     Ok(format!(
-        "# The drill's copy. It differs from the shipped playbook in one place: `{patient}` reads `{short}`. In earnest a pod
+        "# The drill's copy. It differs from the shipped playbook in one place: `{original}` reads `{short}`. In earnest a pod
 # must have been left alone for minutes before its kubelet is restarted; in the drill the lab itself ends what kills
 # the API servers at a known moment, and the drill measures how fast service is back after it.
 {}",
-        shipped.replace(patient, short)
+        builtin.replace(original, short)
     ))
 }
 

@@ -1,8 +1,8 @@
-//! One bounded HTTPS exchange with an API server, over a connection of its own.
+//! Sends one bounded HTTPS request to an API server, over its own connection.
 //!
-//! Always a fresh connection: the lab asks whether somebody who comes anew is served, and a held connection would hide
-//! a VIP that moved. Everything happens within one deadline and an answer's body is bounded. A client of the lifeline
-//! also *holds* connections ([`Held`]). Left out: redirects.
+//! Always uses a new connection: the lab tests whether a new client is served, and a cached connection would hide a VIP
+//! that moved. One deadline covers everything, and the response body is bounded. A client of the API fallback also
+//! keeps long-lived connections ([`PersistentConnection`]). Does not follow redirects.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,51 +22,30 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// The most bytes of an answer's body that are read; a Lease or a verbose `/readyz` is below 10 KiB.
-const BODY_BYTES_MAX: usize = 256 * 1024;
+/// The maximum size of a response body; a Lease or a verbose `/readyz` is below 10 KiB.
+const MAX_BODY_BYTES: usize = 256 * 1024;
 
-/// Why there was no answer, or no client.
+/// Why a request failed, or the client could not be built.
 #[derive(Debug, thiserror::Error)]
-pub enum HttpsError {
+pub enum LabHttpsError {
     /// A certificate or key file could not be used.
     #[error("cannot read {}", path.display())]
-    Pem {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        source: rustls::pki_types::pem::Error,
-    },
-    /// The certificate, key and authority do not make a client.
+    Pem { path: PathBuf, source: rustls::pki_types::pem::Error },
+    /// The certificate, key and CA do not form a valid client configuration.
     #[error("cannot set up TLS")]
     Tls(#[source] rustls::Error),
-    /// Nobody took the connection.
+    /// The TCP connection failed.
     #[error("cannot connect to {address}")]
-    Connect {
-        /// Who was dialled.
-        address: SocketAddr,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The connection was taken, but TLS failed.
+    Connect { address: SocketAddr, source: std::io::Error },
+    /// The TLS handshake failed.
     #[error("tls handshake with {address} failed")]
-    Handshake {
-        /// Who was dialled.
-        address: SocketAddr,
-        /// The reason.
-        source: std::io::Error,
-    },
-    /// The exchange broke off.
+    Handshake { address: SocketAddr, source: std::io::Error },
+    /// The HTTP exchange failed.
     #[error("http exchange with {address} failed")]
-    Exchange {
-        /// Who was asked.
-        address: SocketAddr,
-        /// The reason.
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// Nothing came within the deadline.
+    Exchange { address: SocketAddr, source: Box<dyn std::error::Error + Send + Sync> },
+    /// No response arrived within the deadline.
     #[error("no answer from {address} within {} ms", deadline.as_millis())]
-    Silent {
-        /// Who was asked.
+    Timeout {
         address: SocketAddr,
         /// The whole exchange's deadline.
         deadline: Duration,
@@ -75,166 +54,169 @@ pub enum HttpsError {
 
 /// A status and a body.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    /// The HTTP status.
+pub(crate) struct LabResponse {
     pub(crate) status: u16,
-    /// The whole body.
     pub(crate) body: Bytes,
 }
 
-/// A client with a certificate of its own, which trusts one authority.
+/// A client with its own certificate, which trusts one CA.
 #[derive(Clone)]
-pub(crate) struct HttpsClient {
+pub(crate) struct LabHttpsClient {
     connector: TlsConnector,
 }
 
-impl HttpsClient {
-    /// Reads three PEM files: the authority to trust, our certificate, its key.
-    pub(crate) fn new(authority: &Path, certificate: &Path, key: &Path) -> Result<Self, HttpsError> {
+impl LabHttpsClient {
+    /// Reads three PEM files: the CA to trust, the client certificate, and its key.
+    pub(crate) fn new(ca: &Path, certificate: &Path, key: &Path) -> Result<Self, LabHttpsError> {
         let mut roots = RootCertStore::empty();
-        for authority in certificates(authority)? {
-            roots.add(authority).map_err(HttpsError::Tls)?;
+        for ca in read_certificates(ca)? {
+            roots.add(ca).map_err(LabHttpsError::Tls)?;
         }
         let key =
-            PrivateKeyDer::from_pem_file(key).map_err(|source| HttpsError::Pem { path: key.to_owned(), source })?;
+            PrivateKeyDer::from_pem_file(key).map_err(|source| LabHttpsError::Pem { path: key.to_owned(), source })?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(HttpsError::Tls)?
+            .map_err(LabHttpsError::Tls)?
             .with_root_certificates(roots)
-            .with_client_auth_cert(certificates(certificate)?, key)
-            .map_err(HttpsError::Tls)?;
+            .with_client_auth_cert(read_certificates(certificate)?, key)
+            .map_err(LabHttpsError::Tls)?;
         Ok(Self { connector: TlsConnector::from(Arc::new(config)) })
     }
 
-    /// Sends one request, `body` being JSON or empty, and reads the whole answer; all of it within `deadline`.
-    pub(crate) async fn ask(
+    /// Sends one request with a JSON or empty `body`, and reads the whole response within `deadline`.
+    pub(crate) async fn send(
         &self,
         address: SocketAddr,
         (method, path, body): (Method, &str, Vec<u8>),
         deadline: Duration,
-    ) -> Result<Answer, HttpsError> {
-        self.ask_for(address, (method, path, body), BODY_BYTES_MAX, deadline).await
+    ) -> Result<LabResponse, LabHttpsError> {
+        self.send_limited(address, (method, path, body), MAX_BODY_BYTES, deadline).await
     }
 
-    /// The same, for an answer whose body has at most `bytes_max`.
-    pub(crate) async fn ask_for(
+    /// Like [`Self::ask`], for a response body of at most `max_bytes`.
+    pub(crate) async fn send_limited(
         &self,
         address: SocketAddr,
         (method, path, body): (Method, &str, Vec<u8>),
-        bytes_max: usize,
+        max_bytes: usize,
         deadline: Duration,
-    ) -> Result<Answer, HttpsError> {
-        let request = request(address, method, path, body)?;
-        tokio::time::timeout(deadline, self.exchange(address, request, bytes_max))
+    ) -> Result<LabResponse, LabHttpsError> {
+        let request = build_request(address, method, path, body)?;
+        tokio::time::timeout(deadline, self.exchange(address, request, max_bytes))
             .await
-            .unwrap_or(Err(HttpsError::Silent { address, deadline }))
+            .unwrap_or(Err(LabHttpsError::Timeout { address, deadline }))
     }
 
-    /// Opens a connection that is held for many questions.
-    pub(crate) async fn hold(&self, address: SocketAddr) -> Result<Held, HttpsError> {
+    /// Opens a connection for many requests.
+    pub(crate) async fn connect_persistent(&self, address: SocketAddr) -> Result<PersistentConnection, LabHttpsError> {
         let (sender, connection) = self.open(address).await?;
         let mut driver = JoinSet::new();
         driver.spawn(async move { drop(connection.await) });
-        Ok(Held { address, sender, _driver: driver })
+        Ok(PersistentConnection { address, sender, _driver: driver })
     }
 
-    async fn open(&self, address: SocketAddr) -> Result<(SendRequest<Full<Bytes>>, Driven), HttpsError> {
-        http1::handshake(TokioIo::new(self.secure(address).await?)).await.map_err(|e| broke(address, e))
+    async fn open(&self, address: SocketAddr) -> Result<(SendRequest<Full<Bytes>>, ConnectionDriver), LabHttpsError> {
+        http1::handshake(TokioIo::new(self.connect_tls(address).await?)).await.map_err(|e| exchange_error(address, e))
     }
 
-    async fn secure(&self, address: SocketAddr) -> Result<TlsStream<TcpStream>, HttpsError> {
-        let tcp = TcpStream::connect(address).await.map_err(|source| HttpsError::Connect { address, source })?;
+    async fn connect_tls(&self, address: SocketAddr) -> Result<TlsStream<TcpStream>, LabHttpsError> {
+        let tcp = TcpStream::connect(address).await.map_err(|source| LabHttpsError::Connect { address, source })?;
         let name = ServerName::IpAddress(address.ip().into());
-        self.connector.connect(name, tcp).await.map_err(|source| HttpsError::Handshake { address, source })
+        self.connector.connect(name, tcp).await.map_err(|source| LabHttpsError::Handshake { address, source })
     }
 
     async fn exchange(
         &self,
         address: SocketAddr,
         request: Request<Full<Bytes>>,
-        bytes_max: usize,
-    ) -> Result<Answer, HttpsError> {
+        max_bytes: usize,
+    ) -> Result<LabResponse, LabHttpsError> {
         let (mut sender, connection) = self.open(address).await?;
-        let answer = whole(address, &mut sender, request, bytes_max);
-        // The connection is driven beside the exchange and dropped with it: nothing outlives the deadline.
-        tokio::pin!(answer, connection);
+        let response = send_and_collect(address, &mut sender, request, max_bytes);
+        // The connection is driven alongside the request and dropped with it, so nothing outlives the deadline.
+        tokio::pin!(response, connection);
         tokio::select! {
             biased;
-            answer = &mut answer => answer,
-            end = &mut connection => match end {
-                Ok(()) => answer.await,
-                Err(e) => Err(broke(address, e)),
+            response = &mut response => response,
+            result = &mut connection => match result {
+                Ok(()) => response.await,
+                Err(e) => Err(exchange_error(address, e)),
             },
         }
     }
 }
 
-/// A connection, as it is driven.
-type Driven = http1::Connection<TokioIo<TlsStream<TcpStream>>, Full<Bytes>>;
+/// The future that drives a connection.
+type ConnectionDriver = http1::Connection<TokioIo<TlsStream<TcpStream>>, Full<Bytes>>;
 
-/// A connection that is held open; closed when this is dropped.
-pub(crate) struct Held {
+/// A long-lived connection, closed when this is dropped.
+pub(crate) struct PersistentConnection {
     address: SocketAddr,
     sender: SendRequest<Full<Bytes>>,
-    /// Ends what drives the connection.
+    /// Aborts the task that drives the connection when dropped.
     _driver: JoinSet<()>,
 }
 
-impl Held {
-    /// Asks and reads the whole answer; gives its status.
-    pub(crate) async fn ask(&mut self, path: &str) -> Result<u16, HttpsError> {
-        self.read(path, BODY_BYTES_MAX).await.map(|answer| answer.status)
+impl PersistentConnection {
+    /// Sends a GET request, reads the whole response, and returns its status.
+    pub(crate) async fn get_status(&mut self, path: &str) -> Result<u16, LabHttpsError> {
+        self.get(path, MAX_BODY_BYTES).await.map(|response| response.status)
     }
 
-    /// Asks and reads the whole answer, whose body has at most `bytes_max`.
-    pub(crate) async fn read(&mut self, path: &str, bytes_max: usize) -> Result<Answer, HttpsError> {
-        let request = request(self.address, Method::GET, path, Vec::new())?;
-        whole(self.address, &mut self.sender, request, bytes_max).await
+    /// Sends a GET request and reads the whole response, whose body has at most `max_bytes`.
+    pub(crate) async fn get(&mut self, path: &str, max_bytes: usize) -> Result<LabResponse, LabHttpsError> {
+        let request = build_request(self.address, Method::GET, path, Vec::new())?;
+        send_and_collect(self.address, &mut self.sender, request, max_bytes).await
     }
 
-    /// Asks, and gives `heard` each piece of the answer, until it ends.
-    pub(crate) async fn follow(&mut self, path: &str, mut heard: impl FnMut(&[u8])) -> Result<(), HttpsError> {
-        let request = request(self.address, Method::GET, path, Vec::new())?;
-        let mut answer = self.sender.send_request(request).await.map_err(|e| broke(self.address, e))?;
-        while let Some(frame) = answer.frame().await {
-            let frame = frame.map_err(|e| broke(self.address, e))?;
-            heard(frame.data_ref().map_or(&[], Bytes::as_ref));
+    /// Sends a GET request, and passes each chunk of the response to `on_chunk` until it ends.
+    pub(crate) async fn stream(&mut self, path: &str, mut on_chunk: impl FnMut(&[u8])) -> Result<(), LabHttpsError> {
+        let request = build_request(self.address, Method::GET, path, Vec::new())?;
+        let mut response = self.sender.send_request(request).await.map_err(|e| exchange_error(self.address, e))?;
+        while let Some(frame) = response.frame().await {
+            let frame = frame.map_err(|e| exchange_error(self.address, e))?;
+            on_chunk(frame.data_ref().map_or(&[], Bytes::as_ref));
         }
         Ok(())
     }
 }
 
-fn request(address: SocketAddr, method: Method, path: &str, body: Vec<u8>) -> Result<Request<Full<Bytes>>, HttpsError> {
+fn build_request(
+    address: SocketAddr,
+    method: Method,
+    path: &str,
+    body: Vec<u8>,
+) -> Result<Request<Full<Bytes>>, LabHttpsError> {
     Request::builder()
         .method(method)
         .uri(path)
         .header("host", address.to_string())
         .header("content-type", "application/json")
         .body(Full::new(Bytes::from(body)))
-        .map_err(|e| broke(address, e))
+        .map_err(|e| exchange_error(address, e))
 }
 
-/// Sends a request and reads the whole answer.
-async fn whole(
+/// Sends a request and reads the whole response.
+async fn send_and_collect(
     address: SocketAddr,
     sender: &mut SendRequest<Full<Bytes>>,
     request: Request<Full<Bytes>>,
-    bytes_max: usize,
-) -> Result<Answer, HttpsError> {
-    let answer = sender.send_request(request).await.map_err(|e| broke(address, e))?;
-    let status = answer.status().as_u16();
-    let body = Limited::new(answer.into_body(), bytes_max);
-    let body = body.collect().await.map_err(|source| HttpsError::Exchange { address, source })?.to_bytes();
-    Ok(Answer { status, body })
+    max_bytes: usize,
+) -> Result<LabResponse, LabHttpsError> {
+    let response = sender.send_request(request).await.map_err(|e| exchange_error(address, e))?;
+    let status = response.status().as_u16();
+    let body = Limited::new(response.into_body(), max_bytes);
+    let body = body.collect().await.map_err(|source| LabHttpsError::Exchange { address, source })?.to_bytes();
+    Ok(LabResponse { status, body })
 }
 
-fn broke(address: SocketAddr, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpsError {
-    HttpsError::Exchange { address, source: e.into() }
+fn exchange_error(address: SocketAddr, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> LabHttpsError {
+    LabHttpsError::Exchange { address, source: e.into() }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, HttpsError> {
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, LabHttpsError> {
     CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
-        .map_err(|source| HttpsError::Pem { path: path.to_owned(), source })
+        .map_err(|source| LabHttpsError::Pem { path: path.to_owned(), source })
 }

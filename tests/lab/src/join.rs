@@ -1,8 +1,8 @@
-//! A node whose etcd lost its data joins anew, as Talos has it: added as a learner by another member, promoted once it
-//! has caught up.
+//! Rejoins a node whose etcd lost its data, as Talos does: another member adds it as a learner, and it is promoted once
+//! it has caught up.
 //!
-//! That it is due is a file beside its data, which outlives reboots: etcd looks at what it says only where it has no
-//! data. Left out: finding the others, which are fixed here.
+//! A marker file next to the data, which survives reboots, records that a join is due: etcd only uses its join settings
+//! when it has no data. Does not discover the other members, which are fixed here.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,98 +10,98 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::https::HttpsError;
-use crate::layout::{Layout, Node};
-use crate::machined::etcd::Etcd;
-use crate::node::etcd::peer;
+use crate::https::LabHttpsError;
+use crate::layout::{LabLayout, LabNode};
+use crate::machined::etcd::EtcdGatewayClient;
+use crate::node::etcd::peer_url;
 
-/// Between two attempts to be promoted, so many times.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
-const ATTEMPTS: u32 = 600;
+/// The interval between two promotion attempts.
+const PROMOTE_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_PROMOTE_ATTEMPTS: u32 = 600;
 
 /// Why a node did not join.
 #[derive(Debug, thiserror::Error)]
-pub enum JoinError {
-    /// No client could be made.
+pub enum EtcdJoinError {
+    /// The client could not be built.
     #[error(transparent)]
-    Client(#[from] HttpsError),
-    /// The runtime could not be made.
+    Client(#[from] LabHttpsError),
+    /// The runtime could not be built.
     #[error("cannot begin")]
-    Begin(#[source] std::io::Error),
-    /// No other member added it.
-    #[error("no other member adds {node}: {said}")]
+    Runtime(#[source] std::io::Error),
+    /// No other member added the node.
+    #[error("no other member adds {node}: {message}")]
     Refused {
-        /// Who would join.
-        node: Node,
-        /// What the last of them said.
-        said: String,
+        /// The joining node.
+        node: LabNode,
+        /// The last member's error message.
+        message: String,
     },
 }
 
-/// Forgets a node's data, so that it joins anew when it boots next.
-pub(crate) fn forget(layout: &Layout, node: Node) -> Result<(), (PathBuf, std::io::Error)> {
-    let (data, due) = (data(layout, node), due(layout, node));
+/// Deletes a node's etcd data, so that it rejoins at its next boot.
+pub(crate) fn wipe_data(layout: &LabLayout, node: LabNode) -> Result<(), (PathBuf, std::io::Error)> {
+    let (data, marker) = (data_dir(layout, node), marker_path(layout, node));
     match std::fs::remove_dir_all(&data) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err((data, error)),
         _ => {}
     }
-    std::fs::write(&due, "").map_err(|error| (due, error))
+    std::fs::write(&marker, "").map_err(|error| (marker, error))
 }
 
-/// It lost its data once.
-pub(crate) fn is_due(layout: &Layout, node: Node) -> bool {
-    due(layout, node).exists()
+/// Returns whether the node has ever lost its data.
+pub(crate) fn must_rejoin(layout: &LabLayout, node: LabNode) -> bool {
+    marker_path(layout, node).exists()
 }
 
-fn data(layout: &Layout, node: Node) -> PathBuf {
+fn data_dir(layout: &LabLayout, node: LabNode) -> PathBuf {
     layout.node(node).join("etcd")
 }
 
-fn due(layout: &Layout, node: Node) -> PathBuf {
+fn marker_path(layout: &LabLayout, node: LabNode) -> PathBuf {
     layout.node(node).join("etcd-joins")
 }
 
-/// Has another member add this node as a learner, unless it has data or is listed already.
-pub fn run(node: Node) -> Result<(), JoinError> {
-    let layout = Layout::default();
-    if data(&layout, node).exists() {
+/// Asks another member to add this node as a learner, unless it has data or is already listed.
+pub fn rejoin(node: LabNode) -> Result<(), EtcdJoinError> {
+    let layout = LabLayout::default();
+    if data_dir(&layout, node).exists() {
         return Ok(());
     }
-    let own = Etcd::of(&layout, node)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(JoinError::Begin)?;
+    let local = EtcdGatewayClient::new(&layout, node)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(EtcdJoinError::Runtime)?;
     runtime.block_on(async {
-        let peer = peer(node);
-        let mut said = String::new();
-        for other in others(&own, node) {
-            match add(&other, &peer).await {
+        let peer = peer_url(node);
+        let mut message = String::new();
+        for remote in other_members(&local, node) {
+            match add_learner(&remote, &peer).await {
                 Ok(()) => return Ok(()),
-                Err(why) => why.message().clone_into(&mut said),
+                Err(status) => status.message().clone_into(&mut message),
             }
         }
-        Err(JoinError::Refused { node, said })
+        Err(EtcdJoinError::Refused { node, message })
     })
 }
 
-/// Has a member add the peer at this address, unless it lists it already.
-async fn add(other: &Etcd, peer: &str) -> Result<(), Status> {
-    let list: Value = other.membership("list", "{}").await?;
+/// Asks a member to add the peer at this address, unless it is already listed.
+async fn add_learner(remote: &EtcdGatewayClient, peer: &str) -> Result<(), Status> {
+    let list: Value = remote.membership_request("list", "{}").await?;
     if list.to_string().contains(peer) {
         return Ok(());
     }
     let learner = json!({ "peerURLs": [peer], "isLearner": true });
-    other.membership::<Value>("add", &learner.to_string()).await.map(drop)
+    remote.membership_request::<Value>("add", &learner.to_string()).await.map(drop)
 }
 
-fn others(own: &Etcd, node: Node) -> impl Iterator<Item = Etcd> {
-    Node::ALL.into_iter().filter(move |other| *other != node).map(|other| own.beside(other))
+fn other_members(local: &EtcdGatewayClient, node: LabNode) -> impl Iterator<Item = EtcdGatewayClient> {
+    LabNode::CONTROL_PLANES.into_iter().filter(move |remote| *remote != node).map(|remote| local.for_node(remote))
 }
 
-/// Has the others promote this node's learner as soon as it has caught up; ends when it votes.
-pub(crate) async fn promote(own: Etcd, node: Node) {
-    let peer = peer(node);
-    for _ in 0..ATTEMPTS {
-        for other in others(&own, node) {
-            let Ok(list) = other.membership::<Value>("list", "{}").await else { continue };
+/// Asks the other members to promote this node's learner once it has caught up. Returns when it is a voter.
+pub(crate) async fn promote(local: EtcdGatewayClient, node: LabNode) {
+    let peer = peer_url(node);
+    for _ in 0..MAX_PROMOTE_ATTEMPTS {
+        for remote in other_members(&local, node) {
+            let Ok(list) = remote.membership_request::<Value>("list", "{}").await else { continue };
             let members = list["members"].as_array().map(Vec::as_slice).unwrap_or_default();
             let listed = members.iter().find(|member| member["peerURLs"].to_string().contains(&peer));
             let Some(listed) = listed else { continue };
@@ -109,8 +109,8 @@ pub(crate) async fn promote(own: Etcd, node: Node) {
                 return;
             }
             // Refused until it has caught up.
-            let _ = other.membership::<Value>("promote", &json!({ "ID": listed["ID"] }).to_string()).await;
+            let _ = remote.membership_request::<Value>("promote", &json!({ "ID": listed["ID"] }).to_string()).await;
         }
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(PROMOTE_INTERVAL).await;
     }
 }

@@ -1,7 +1,7 @@
-//! The lab as a value: raised, found again, broken, healed, taken down.
+//! The lab's lifecycle: start, attach, inject faults, restore, tear down.
 //!
-//! A lab lives outside the process that raised it, so dropping a [`Lab`] ends nothing. A lock is held while it goes up,
-//! down or heals, and whatever an unfinished one of its name left behind is taken away first.
+//! A lab outlives the process that started it, so dropping a [`Lab`] stops nothing. A lock is held while it starts,
+//! stops or is restored, and the leftovers of an incomplete lab with the same name are removed first.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,36 +12,37 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
-use crate::api::ApiError;
-use crate::fault::{self, Fault, FaultError};
+use crate::api::KubeApiError;
+use crate::binaries::{self, ProvideBinaryError, ProvidedBinary};
+use crate::fault::{self, FaultError, LabFault};
 use crate::files::{self, UserFilesError};
-use crate::layout::{self, Layout, NAMED, Node, Part, Place, cgroup};
+use crate::layout::{self, LAB_NAME_VAR, LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
 use crate::machined::{self, CallRecord};
-use crate::node::image::{self, ImageError};
-use crate::node::{self, FilesError};
-use crate::pki::{self, PkiError};
+use crate::node::image::{self, ImageBuildError};
+use crate::node::{self, NodeFileError};
+use crate::pki::{self, LabPkiError};
 use crate::power;
-use crate::programs::{self, Program, ProgramsError};
-use crate::proxmox::{self, Estate, EstateError};
-use crate::ready::{self, ReadyError};
-use crate::system::cgroup::{CgroupError, Cgroups};
+use crate::proxmox::{self, InventoryError, ProxmoxInventory};
+use crate::ready::{self, LabReadyError};
+use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::mount::{self, MountError};
-use crate::system::network::{self, NetworkError};
-use crate::system::process::{ProcessError, is_program, leave_running, on_path};
-use crate::talos::TalosError;
-use crate::teardown::{self, Before, TeardownError};
+use crate::system::network::{self, LabNetworkError};
+use crate::system::process::{ProcessError, find_in_path, is_executable, spawn_detached};
+use crate::talos::TalosLabError;
+use crate::teardown::{self, HostSnapshot, TeardownError};
 use crate::workers;
 
 /// Where distributions put the CNI plugins.
-const CNI_FOLDERS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
-/// For every part to run once the API servers serve; a container that died twice waits for 20 s.
-pub(crate) const WHOLE_DEADLINE: Duration = Duration::from_secs(60);
-/// For a kubelet that is away to come back by itself: 5 s after its end, and after the start of its machine's runtime.
-const BACK_BY_ITSELF: Duration = Duration::from_secs(30);
-/// Between two looks for a part's processes.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// The system's programs that the lab runs, and the Debian packages that hold them.
-const TOOLS: [(&str, &str); 6] = [
+const CNI_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
+/// The timeout for every component to run once the API servers serve; a container that crashed twice waits for 20 s.
+pub(crate) const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for a stopped kubelet to return by itself: 5 s after its exit, and after the start of its machine's
+/// runtime.
+const KUBELET_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval for polling a component's processes.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The system binaries that the lab runs, and the Debian packages that contain them.
+const REQUIRED_TOOLS: [(&str, &str); 6] = [
     ("ip", "iproute2"),
     ("containerd", "containerd"),
     ("ctr", "containerd"),
@@ -50,463 +51,454 @@ const TOOLS: [(&str, &str); 6] = [
     ("nft", "nftables"),
 ];
 
-/// Three etcds of 128 MB, their logs, and the images and containers of three nodes take less than half of it, in GB.
-const OF_THREE_NODES: u8 = 3;
-/// Each node of Talos has all images twice: packed and unpacked.
-const OF_TALOS: u8 = 8;
+/// The in-memory file system size in GB. Three etcds of 128 MB, their logs, and the images and containers of three
+/// nodes take less than half of it.
+const TMPFS_GB: u8 = 3;
+/// The size with real Talos, where each node has all images twice: packed and unpacked.
+const TALOS_TMPFS_GB: u8 = 8;
 
-/// Why the lab did not do what it should.
+/// Why a lab operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
-    /// Namespaces, cgroups and mounts are root's.
+    /// Namespaces, cgroups and mounts need root.
     #[error("the lab needs root for namespaces, cgroups and mounts: run it as root, or with sudo")]
     NotRoot,
-    /// `DEFIB_LAB` names no folder.
-    #[error("{NAMED} names a lab: at most 8 of a to z, 0 to 9 and -")]
-    Name,
-    /// System programs are missing.
+    /// `DEFIB_LAB` is not a valid lab name.
+    #[error("{LAB_NAME_VAR} names a lab: at most 8 of a to z, 0 to 9 and -")]
+    InvalidName,
+    /// System binaries are missing.
     #[error("missing: {0}; on Debian or Ubuntu: apt-get install {1}")]
-    Tools(String, String),
+    MissingTools(String, String),
     /// A lab is up already.
     #[error("a lab is up already: use it, or take it down with `defib-lab down`")]
-    UpAlready,
+    AlreadyUp,
     /// There is no lab.
     #[error("no lab is up: raise one with `defib-lab up`")]
     NotUp,
-    /// Somebody else is at work on it.
+    /// Another process holds the lab's lock.
     #[error("another defib-lab is raising, healing, drilling on or taking down the lab at this moment")]
     Busy,
-    /// The `defib-lab` program, which the lab's processes run, was not found.
+    /// The `defib-lab` binary, which the lab's processes run, was not found.
     #[error("cannot find the program defib-lab: set DEFIB_LAB_BIN, or build it with `cargo build -p defib-lab`")]
-    NoProgram,
-    /// A part does not run.
-    #[error("{part} does not run on {node} after {} s", WHOLE_DEADLINE.as_secs())]
-    Incomplete {
-        /// The part.
-        part: Part,
-        /// The node.
-        node: Node,
-    },
+    BinaryNotFound,
+    /// A component does not run.
+    #[error("{part} does not run on {node} after {} s", STARTUP_TIMEOUT.as_secs())]
+    Incomplete { part: LabComponent, node: LabNode },
     /// A file could not be made.
     #[error("cannot write {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
+    File { path: PathBuf, source: std::io::Error },
     /// A call log could not be read.
     #[error("cannot read the call log of {node}")]
-    CallLog {
-        /// Whose.
-        node: Node,
-        /// The reason.
-        source: std::io::Error,
-    },
-    /// The programs of the control plane.
+    CallLog { node: LabNode, source: std::io::Error },
+    /// The control plane binaries could not be provided.
     #[error(transparent)]
-    Programs(#[from] ProgramsError),
+    Programs(#[from] ProvideBinaryError),
     /// Certificates.
     #[error(transparent)]
-    Pki(#[from] PkiError),
+    Pki(#[from] LabPkiError),
     /// Real nodes of Talos.
     #[error(transparent)]
-    Talos(#[from] TalosError),
+    Talos(#[from] TalosLabError),
     /// The image.
     #[error(transparent)]
-    Image(#[from] ImageError),
+    Image(#[from] ImageBuildError),
     /// A node's files.
     #[error(transparent)]
-    Files(#[from] FilesError),
+    Files(#[from] NodeFileError),
     /// The user's files.
     #[error(transparent)]
     UserFiles(#[from] UserFilesError),
     /// The network.
     #[error(transparent)]
-    Network(#[from] NetworkError),
+    Network(#[from] LabNetworkError),
     /// Cgroups.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// Memory as a file system.
+    /// The in-memory file system.
     #[error(transparent)]
     Mount(#[from] MountError),
     /// A process.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// It does not serve.
+    /// The lab did not become ready.
     #[error(transparent)]
-    Ready(#[from] ReadyError),
+    Ready(#[from] LabReadyError),
     /// An API server did not do what the lab asked for.
     #[error(transparent)]
-    Api(#[from] ApiError),
+    Api(#[from] KubeApiError),
     /// Not every node is Ready.
-    #[error("not every node is Ready after {} s; the logs are in {}", WHOLE_DEADLINE.as_secs(), .0.display())]
+    #[error("not every node is Ready after {} s; the logs are in {}", STARTUP_TIMEOUT.as_secs(), .0.display())]
     NodesNotReady(PathBuf),
     /// A fault.
     #[error(transparent)]
     Fault(#[from] FaultError),
-    /// What the Proxmox is told.
+    /// The simulated Proxmox's inventory.
     #[error(transparent)]
-    Estate(#[from] EstateError),
-    /// The Proxmox does not answer.
+    Inventory(#[from] InventoryError),
+    /// The simulated Proxmox does not respond.
     #[error("the Proxmox beneath the nodes does not answer; what it says is in {}", .0.display())]
-    Silent(PathBuf),
-    /// Something remains.
+    ProxmoxUnresponsive(PathBuf),
+    /// The teardown left something behind.
     #[error(transparent)]
     Teardown(#[from] TeardownError),
 }
 
-/// How to raise a lab.
+/// Options for starting a lab.
 #[derive(Clone, Copy, Debug)]
-pub struct UpOptions {
-    /// Told what happens, a line at a time.
-    pub say: fn(&str),
-    /// The longest that a kubelet waits before it starts a crashed container again, in seconds: its
-    /// `maxContainerRestartPeriod`. None: Kubernetes's own, five minutes.
+pub struct LabUpOptions {
+    /// Receives progress messages, one line at a time.
+    pub progress: fn(&str),
+    /// The kubelets' `maxContainerRestartPeriod`, in seconds: the maximum back-off for a crashed container. `None` for
+    /// the Kubernetes default of five minutes.
     pub back_off_cap_s: Option<u64>,
-    /// Everything lies in memory, also what etcd syncs: what else the machine's disk does is not felt.
+    /// Keeps all files in memory, including what etcd syncs, so that other disk load on the machine has no effect.
     pub in_memory: bool,
     /// The nodes run real Talos, in container mode.
     pub talos: bool,
-    /// Two workers run beside the control planes, and the node controller marks a silent node NotReady. Not with
-    /// `talos`.
+    /// Two workers run in addition to the control planes, and the node controller marks an unresponsive node NotReady.
+    /// Incompatible with `talos`.
     pub workers: bool,
 }
 
-impl Default for UpOptions {
+impl Default for LabUpOptions {
     fn default() -> Self {
-        Self { say: |_| {}, back_off_cap_s: None, in_memory: false, talos: false, workers: false }
+        Self { progress: |_| {}, back_off_cap_s: None, in_memory: false, talos: false, workers: false }
     }
 }
 
-/// What is kept about a lab that came up.
+/// The metadata that is stored once a lab is ready.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct About {
+pub struct LabMetadata {
     /// When it was ready, in Unix milliseconds.
     pub ready_at_ms: u64,
     /// The machine's cgroups: `v1` or `v2`.
     pub cgroups: String,
-    /// What it runs.
-    pub programs: Vec<Program>,
-    /// See [`UpOptions::back_off_cap_s`].
+    /// The binaries that the lab runs.
+    pub programs: Vec<ProvidedBinary>,
+    /// See [`LabUpOptions::back_off_cap_s`].
     pub back_off_cap_s: Option<u64>,
 }
 
 /// A lab that is up.
 #[derive(Clone, Debug)]
 pub struct Lab {
-    layout: Layout,
-    cgroups: Cgroups,
-    program: PathBuf,
+    layout: LabLayout,
+    cgroups: CgroupHierarchies,
+    binary: PathBuf,
 }
 
 impl Lab {
-    /// Raises a lab and waits until it serves: every kubelet, every API server and the VIP. What an unfinished lab left
-    /// is taken away first; if this one fails it is left as it is, to be looked into, and taken away by the next or by
-    /// `down`.
-    pub fn up(options: &UpOptions) -> Result<Self, LabError> {
-        let say = options.say;
+    /// Starts a lab and waits until it serves: every kubelet, every API server and the VIP. The leftovers of an
+    /// incomplete lab are removed first. If this one fails, it is left for inspection, and removed by the next start or
+    /// by `down`.
+    pub fn up(options: &LabUpOptions) -> Result<Self, LabError> {
+        let progress = options.progress;
         let (lab, programs, _lock) = Self::prepare(options)?;
         if options.talos {
-            lab.raise_talos(&programs, &say)?;
-            ready::wait(&lab.layout, &say)?;
+            lab.start_talos_cluster(&programs, &progress)?;
+            ready::wait_until_ready(&lab.layout, &progress)?;
             lab.mark_ready(programs, options)?;
             return Ok(lab);
         }
-        say(&format!("namespaces and bridge are there; starting the nodes on cgroup {}", lab.cgroups.version()));
-        proxmox::raise(&lab)?;
+        progress(&format!("namespaces and bridge are there; starting the nodes on cgroup {}", lab.cgroups.version()));
+        proxmox::start_proxmox(&lab)?;
         if options.workers {
-            workers::read_programs(&programs);
+            workers::preload_binaries(&programs);
         }
-        for node in Node::ALL {
-            lab.settle(node)?;
+        for node in LabNode::CONTROL_PLANES {
+            lab.backdate_boot(node)?;
             lab.boot(node)?;
         }
-        ready::wait(&lab.layout, &say)?;
+        ready::wait_until_ready(&lab.layout, &progress)?;
         if options.workers {
-            workers::raise(&lab)?;
-            say("the workers are Ready");
+            workers::start_workers(&lab)?;
+            progress("the workers are Ready");
         }
-        lab.wait_until_whole()?;
+        lab.wait_for_all_components()?;
         lab.mark_ready(programs, options)?;
         Ok(lab)
     }
 
-    /// Everything but the processes: programs, files, network; what an unfinished lab left is gone. Held by the lock.
-    pub(crate) fn prepare(options: &UpOptions) -> Result<(Self, Vec<Program>, File), LabError> {
+    /// Removes the leftovers of an incomplete lab, and sets up everything but the processes: binaries, files and
+    /// network. Also returns the lock.
+    pub(crate) fn prepare(options: &LabUpOptions) -> Result<(Self, Vec<ProvidedBinary>, File), LabError> {
         let cni = check_tools()?;
-        let lab = Self::of_this_machine()?;
-        let mut programs = programs::provide(&options.say)?;
+        let lab = Self::local()?;
+        let mut programs = binaries::provide(&options.progress)?;
         if options.talos {
-            programs.extend(programs::provide_judges(&options.say)?);
-            programs.extend(programs::provide_talos(&options.say)?);
+            programs.extend(binaries::provide_reference_clients(&options.progress)?);
+            programs.extend(binaries::provide_talos(&options.progress)?);
         }
-        let lock = lock(&lab.layout)?;
+        let lock = lock_lab(&lab.layout)?;
         if lab.is_up() {
-            return Err(LabError::UpAlready);
+            return Err(LabError::AlreadyUp);
         }
-        teardown::everything(&lab.layout, &lab.cgroups)?;
+        teardown::tear_down(&lab.layout, &lab.cgroups)?;
         if options.in_memory {
-            mount::memory(lab.layout.run(), if options.talos { OF_TALOS } else { OF_THREE_NODES })?;
+            mount::mount_tmpfs(lab.layout.run_dir(), if options.talos { TALOS_TMPFS_GB } else { TMPFS_GB })?;
         }
         lab.write_files(&programs, &cni, options)?;
         network::build(&lab.layout)?;
         Ok((lab, programs, lock))
     }
 
-    /// Notes that it came up whole.
-    pub(crate) fn mark_ready(&self, programs: Vec<Program>, options: &UpOptions) -> Result<(), LabError> {
+    /// Records that the lab started completely.
+    pub(crate) fn mark_ready(&self, programs: Vec<ProvidedBinary>, options: &LabUpOptions) -> Result<(), LabError> {
         let cgroups = self.cgroups.version().to_owned();
-        let about = About { ready_at_ms: unix_ms(), cgroups, programs, back_off_cap_s: options.back_off_cap_s };
-        let mark = self.layout.ready_mark();
-        let text = serde_json::to_vec_pretty(&about).map_err(std::io::Error::from);
-        let written = text.and_then(|text| std::fs::write(&mark, text));
-        written.map_err(|source| LabError::File { path: mark, source })
+        let metadata =
+            LabMetadata { ready_at_ms: unix_ms(), cgroups, programs, back_off_cap_s: options.back_off_cap_s };
+        let marker = self.layout.ready_marker();
+        let text = serde_json::to_vec_pretty(&metadata).map_err(std::io::Error::from);
+        let written = text.and_then(|text| std::fs::write(&marker, text));
+        written.map_err(|source| LabError::File { path: marker, source })
     }
 
-    /// The machine's cgroups.
-    pub(crate) fn cgroups(&self) -> &Cgroups {
+    pub(crate) fn cgroups(&self) -> &CgroupHierarchies {
         &self.cgroups
     }
 
-    /// The `defib-lab` program that this lab's processes run.
-    pub(crate) fn program_file(&self) -> &Path {
-        &self.program
+    /// Returns the `defib-lab` binary that this lab's processes run.
+    pub(crate) fn binary_path(&self) -> &Path {
+        &self.binary
     }
 
-    /// The lab that is up.
+    /// Attaches to the running lab.
     pub fn attach() -> Result<Self, LabError> {
-        let lab = Self::of_this_machine()?;
+        let lab = Self::local()?;
         if lab.is_up() { Ok(lab) } else { Err(LabError::NotUp) }
     }
 
-    /// Takes the lab away, whatever its state; done when nothing remains. Fine where there is none.
-    pub fn clear() -> Result<(), LabError> {
-        may_begin()?;
-        let layout = Layout::default();
-        let _lock = lock(&layout)?;
-        Ok(teardown::everything(&layout, &Cgroups::of_this_machine()?)?)
+    /// Tears down the lab in any state, and returns when nothing remains. Succeeds if there is no lab.
+    pub fn tear_down() -> Result<(), LabError> {
+        check_preconditions()?;
+        let layout = LabLayout::default();
+        let _lock = lock_lab(&layout)?;
+        Ok(teardown::tear_down(&layout, &CgroupHierarchies::detect()?)?)
     }
 
-    /// Takes this lab away: see [`Lab::clear`].
+    /// Tears down this lab: see [`Lab::tear_down`].
     pub fn down(&self) -> Result<(), LabError> {
-        Self::clear()
+        Self::tear_down()
     }
 
-    /// Where everything lies.
-    pub fn layout(&self) -> &Layout {
+    pub fn layout(&self) -> &LabLayout {
         &self.layout
     }
 
-    /// What is kept about it.
-    pub fn about(&self) -> Option<About> {
-        serde_json::from_slice(&std::fs::read(self.layout.ready_mark()).ok()?).ok()
+    /// Returns the lab's stored metadata.
+    pub fn metadata(&self) -> Option<LabMetadata> {
+        serde_json::from_slice(&std::fs::read(self.layout.ready_marker()).ok()?).ok()
     }
 
-    /// Breaks something; returns when it is broken.
-    pub fn break_(&self, fault: Fault) -> Result<(), LabError> {
-        Ok(fault::make(fault, self)?)
+    /// Injects a fault, and returns once it is in effect.
+    pub fn inject_fault(&self, fault: LabFault) -> Result<(), LabError> {
+        Ok(fault::inject(fault, self)?)
     }
 
-    /// Sends a signal to a part's processes.
-    pub fn signal(&self, node: Node, part: Part, signal: Signal) -> Result<(), LabError> {
-        Ok(fault::signal(part, node, &self.cgroups, signal)?)
+    /// Sends a signal to a component's processes.
+    pub fn signal(&self, node: LabNode, component: LabComponent, signal: Signal) -> Result<(), LabError> {
+        Ok(fault::signal(component, node, &self.cgroups, signal)?)
     }
 
-    /// Mends one thing that [`Lab::break_`] broke, without waiting for service.
-    pub fn mend(&self, fault: Fault) -> Result<(), LabError> {
-        Ok(fault::mend(fault, self)?)
+    /// Removes a fault that [`Lab::inject_fault`] injected, without waiting for service.
+    pub fn remove_fault(&self, fault: LabFault) -> Result<(), LabError> {
+        Ok(fault::remove(fault, self)?)
     }
 
-    /// Keeps others from healing the lab or taking it down until the claim is dropped: a drill's faults are to last.
-    pub fn claim(&self) -> Result<Claim, LabError> {
-        Ok(Claim { _lock: lock(&self.layout)? })
+    /// Prevents others from restoring or tearing down the lab until the claim is dropped, so that a drill's faults
+    /// last.
+    pub fn claim(&self) -> Result<LabClaim, LabError> {
+        Ok(LabClaim { _lock: lock_lab(&self.layout)? })
     }
 
-    /// The faults that last, as the kernel shows them.
-    pub fn faults(&self) -> Result<Vec<Fault>, LabError> {
-        Ok(fault::lasting(&self.layout, &self.cgroups)?)
+    /// Returns the active faults, as the kernel shows them.
+    pub fn faults(&self) -> Result<Vec<LabFault>, LabError> {
+        Ok(fault::active_faults(&self.layout, &self.cgroups)?)
     }
 
-    /// Whether any process of a part runs on a node.
-    pub fn runs(&self, node: Node, part: Part) -> bool {
-        fault::runs(part, node, &self.cgroups)
+    /// Returns whether any process of a component runs on a node.
+    pub fn is_running(&self, node: LabNode, component: LabComponent) -> bool {
+        fault::is_running(component, node, &self.cgroups)
     }
 
-    /// Mends everything, restarts every kubelet (so that no back-off is left), and waits until the lab serves. A node
-    /// whose machined is dead is booted anew, and so is one whose kubelet was left stopped by a restart that was cut
-    /// short; one that reboots is waited for. Every machine then says that it booted ten minutes earlier, because one
-    /// of defib's guards waits for five minutes after a boot.
+    /// Removes all faults, restarts every kubelet (so that no back-off is left), and waits until the lab serves. A node
+    /// is booted again if its machined is dead, or if an interrupted restart left its kubelet stopped; a rebooting node
+    /// is waited for. Every machine then reports that it booted ten minutes earlier, because one of defib's guards
+    /// waits for five minutes after a boot.
     pub fn heal(&self) -> Result<(), LabError> {
-        let _lock = lock(&self.layout)?;
-        // A lab of etcds and API servers alone has none.
-        if self.layout.proxmox().exists() {
-            proxmox::change(self, Estate::heal)?;
+        let _lock = lock_lab(&self.layout)?;
+        // A lab of only etcds and API servers has no Proxmox.
+        if self.layout.proxmox_state().exists() {
+            proxmox::change(self, ProxmoxInventory::heal)?;
         }
         for node in self.layout.nodes() {
-            // Thaws what hangs, too: all of a node is.
+            // Removing `Freeze` also resumes hung components, because it thaws the whole node.
             for fault in [
-                Fault::Freeze(node),
-                Fault::Starve(node),
-                Fault::SlowDisk(node),
-                Fault::Clock(node, 0),
-                Fault::NoTalos(node),
+                LabFault::Freeze(node),
+                LabFault::Starve(node),
+                LabFault::SlowDisk(node),
+                LabFault::Clock(node, 0),
+                LabFault::NoTalos(node),
             ] {
-                self.mend(fault)?;
+                self.remove_fault(fault)?;
             }
-            self.settle(node)?;
+            self.backdate_boot(node)?;
         }
-        self.mend(Fault::IsolateOps)?;
-        self.mend(Fault::StarveOps)?;
+        self.remove_fault(LabFault::IsolateOps)?;
+        self.remove_fault(LabFault::StarveOps)?;
         for node in self.layout.nodes() {
-            let _power = power::hold(&self.layout, node)?;
-            if !self.runs(node, Part::Machined) || !self.comes(node, Part::Kubelet, BACK_BY_ITSELF) {
-                self.cgroups.kill_all(&cgroup(node, None))?;
+            let _power = power::lock_power(&self.layout, node)?;
+            if !self.is_running(node, LabComponent::Machined)
+                || !self.wait_for_process(node, LabComponent::Kubelet, KUBELET_RETURN_TIMEOUT)
+            {
+                self.cgroups.kill_all(&node_cgroup(node, None))?;
                 self.boot(node)?;
                 continue;
             }
-            if !node.is_worker() && !self.runs(node, Part::Vip) {
-                self.start(node, Part::Vip)?;
+            if !node.is_worker() && !self.is_running(node, LabComponent::Vip) {
+                self.start_agent(node, LabComponent::Vip)?;
             }
-            // It may have ended by itself since.
-            if self.runs(node, Part::Kubelet) {
-                self.break_(Fault::Kill(node, Part::Kubelet))?;
+            // The kubelet may have exited since.
+            if self.is_running(node, LabComponent::Kubelet) {
+                self.inject_fault(LabFault::Kill(node, LabComponent::Kubelet))?;
             }
         }
-        ready::wait(&self.layout, &|_| {})?;
-        self.wait_until_whole()
+        ready::wait_until_ready(&self.layout, &|_| {})?;
+        self.wait_for_all_components()
     }
 
-    /// A command that runs a program on the ops host, where defib runs.
+    /// Returns a command that runs a binary on the ops host, where defib runs.
     pub fn command_in_ops(&self, program: &Path) -> Result<Command, LabError> {
-        let mut command = Command::new(&self.program);
-        command.args(["exec", Place::Ops.name(), "--"]).arg(program);
+        let mut command = Command::new(&self.binary);
+        command.args(["exec", LabNamespace::Ops.name(), "--"]).arg(program);
         Ok(command)
     }
 
-    /// The calls that a node's machined has taken, in the order of its answers.
-    pub fn call_log(&self, node: Node) -> Result<Vec<CallRecord>, LabError> {
+    /// Returns the calls that a node's machined has received, in the order of its responses.
+    pub fn call_log(&self, node: LabNode) -> Result<Vec<CallRecord>, LabError> {
         machined::read_calls(&self.layout.call_log(node)).map_err(|source| LabError::CallLog { node, source })
     }
 
     /// The lab of this machine, whatever its state.
-    pub(crate) fn of_this_machine() -> Result<Self, LabError> {
-        may_begin()?;
-        Ok(Self { layout: Layout::default(), cgroups: Cgroups::of_this_machine()?, program: program()? })
+    pub(crate) fn local() -> Result<Self, LabError> {
+        check_preconditions()?;
+        Ok(Self { layout: LabLayout::default(), cgroups: CgroupHierarchies::detect()?, binary: find_lab_binary()? })
     }
 
-    /// It came up whole, and at least one node of it lives: a machine that was restarted keeps no process.
+    /// Returns whether the lab started completely and at least one node is alive: no process survives a reboot of this
+    /// machine.
     fn is_up(&self) -> bool {
-        self.layout.ready_mark().exists() && !self.cgroups.processes(layout::lab()).is_empty()
+        self.layout.ready_marker().exists() && !self.cgroups.processes(layout::lab_name()).is_empty()
     }
 
-    fn write_files(&self, programs: &[Program], cni: &Path, options: &UpOptions) -> Result<(), LabError> {
+    fn write_files(&self, programs: &[ProvidedBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
         let layout = &self.layout;
-        for folder in [layout.pki(), layout.run().join("namespaces"), layout.run().join("programs")] {
-            std::fs::create_dir_all(&folder).map_err(|source| LabError::File { path: folder, source })?;
+        for dir in [layout.pki(), layout.run_dir().join("namespaces"), layout.run_dir().join("programs")] {
+            std::fs::create_dir_all(&dir).map_err(|source| LabError::File { path: dir, source })?;
         }
         for program in programs {
-            let link = layout.program(&program.name);
+            let link = layout.binary(&program.name);
             let linked = std::os::unix::fs::symlink(&program.path, &link);
             linked.map_err(|source| LabError::File { path: link, source })?;
         }
-        let (loopback, link) = (cni.join("loopback"), layout.program("cni-loopback"));
+        let (loopback, link) = (cni.join("loopback"), layout.binary("cni-loopback"));
         let linked = std::os::unix::fs::symlink(loopback, &link);
         linked.map_err(|source| LabError::File { path: link, source })?;
-        let noted = Before::note();
-        noted.map_err(|source| LabError::File { path: teardown::BEFORE.into(), source })?;
-        pki::make(layout)?;
-        image::write(&layout.image())?;
-        for node in Node::every().filter(|node| options.workers || !node.is_worker()) {
-            node::write(layout, node, cni, options)?;
+        let recorded = HostSnapshot::save();
+        recorded.map_err(|source| LabError::File { path: teardown::HOST_SNAPSHOT_FILE.into(), source })?;
+        pki::generate(layout)?;
+        image::write_archive(&layout.image())?;
+        for node in LabNode::all().filter(|node| options.workers || !node.is_worker()) {
+            node::write_config_files(layout, node, cni, options)?;
         }
-        Ok(files::write(layout)?)
+        Ok(files::write_user_files(layout)?)
     }
 
-    /// Waits until a part has a process, at most for so long; false where it has none.
-    fn comes(&self, node: Node, part: Part, within: Duration) -> bool {
-        let began = Instant::now();
-        while !self.runs(node, part) {
-            if began.elapsed() > within {
+    /// Waits at most `timeout` for a component to have a process. Returns whether it has one.
+    fn wait_for_process(&self, node: LabNode, component: LabComponent, timeout: Duration) -> bool {
+        let start = Instant::now();
+        while !self.is_running(node, component) {
+            if start.elapsed() > timeout {
                 return false;
             }
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
         true
     }
 
-    /// Waits until every part of every node has a process: the controller managers, by whom nothing is served, too.
-    fn wait_until_whole(&self) -> Result<(), LabError> {
-        let began = Instant::now();
+    /// Waits until every component of every node has a process, including the controller managers, which serve nothing.
+    fn wait_for_all_components(&self) -> Result<(), LabError> {
+        let start = Instant::now();
         for node in self.layout.nodes() {
-            for &part in node.parts() {
-                while !self.runs(node, part) {
-                    if began.elapsed() > WHOLE_DEADLINE {
-                        return Err(LabError::Incomplete { part, node });
+            for &component in node.components() {
+                while !self.is_running(node, component) {
+                    if start.elapsed() > STARTUP_TIMEOUT {
+                        return Err(LabError::Incomplete { part: component, node });
                     }
-                    std::thread::sleep(LOOK_AGAIN);
+                    std::thread::sleep(POLL_INTERVAL);
                 }
             }
         }
         Ok(())
     }
 
-    /// A node's machine says from now on that it booted ten minutes earlier.
-    pub(crate) fn settle(&self, node: Node) -> Result<(), LabError> {
-        let path = self.layout.settled(node);
+    /// Makes a node's machine report from now on that it booted ten minutes earlier.
+    pub(crate) fn backdate_boot(&self, node: LabNode) -> Result<(), LabError> {
+        let path = self.layout.backdate_boot_marker(node);
         std::fs::write(&path, "").map_err(|source| LabError::File { path, source })
     }
 
-    /// The node's own start: machined, which starts the rest, and the VIP's agent.
-    pub(crate) fn boot(&self, node: Node) -> Result<(), LabError> {
-        self.start(node, Part::Machined)?;
-        if node.is_worker() { Ok(()) } else { self.start(node, Part::Vip) }
+    /// Boots a node: starts machined, which starts the rest, and the VIP agent.
+    pub(crate) fn boot(&self, node: LabNode) -> Result<(), LabError> {
+        self.start_agent(node, LabComponent::Machined)?;
+        if node.is_worker() { Ok(()) } else { self.start_agent(node, LabComponent::Vip) }
     }
 
-    /// Starts one of the lab's own agents in its node's namespace and cgroup; it outlives us.
-    fn start(&self, node: Node, part: Part) -> Result<(), LabError> {
-        let agent = match part {
-            Part::Vip => "vip-agent",
+    /// Starts one of the lab's own agents in its node's namespace and cgroup; it outlives this process.
+    fn start_agent(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
+        let agent = match component {
+            LabComponent::Vip => "vip-agent",
             _ => "machined",
         };
-        let mut command = Command::new(&self.program);
-        command.args(["exec", "--detach", "--part", part.name(), node.name(), "--"]);
-        command.arg(&self.program).args([agent, node.name()]);
-        leave_running(command, &self.layout.log(node, part))?;
+        let mut command = Command::new(&self.binary);
+        command.args(["exec", "--detach", "--part", component.name(), node.name(), "--"]);
+        command.arg(&self.binary).args([agent, node.name()]);
+        spawn_detached(command, &self.layout.log(node, component))?;
         Ok(())
     }
 }
 
-/// The lab is somebody's until this is dropped: see [`Lab::claim`].
+/// Exclusive use of the lab until this is dropped: see [`Lab::claim`].
 #[derive(Debug)]
-pub struct Claim {
+pub struct LabClaim {
     _lock: File,
 }
 
-/// The `defib-lab` program: `DEFIB_LAB_BIN`, else this very program, else beside it or one folder above it (where Cargo
-/// puts programs, seen from a test).
-pub fn program() -> Result<PathBuf, LabError> {
+/// Finds the `defib-lab` binary: `DEFIB_LAB_BIN`, or else in this executable's directory or its parent (where Cargo
+/// puts binaries, seen from a test).
+pub fn find_lab_binary() -> Result<PathBuf, LabError> {
     if let Some(path) = std::env::var_os("DEFIB_LAB_BIN").map(PathBuf::from) {
-        return if is_program(&path) { Ok(path) } else { Err(LabError::NoProgram) };
+        return if is_executable(&path) { Ok(path) } else { Err(LabError::BinaryNotFound) };
     }
-    let own = std::env::current_exe().map_err(|_| LabError::NoProgram)?;
-    let places = own.ancestors().skip(1).take(2).map(|folder| folder.join("defib-lab"));
-    places.into_iter().find(|path| is_program(path)).ok_or(LabError::NoProgram)
+    let current_exe = std::env::current_exe().map_err(|_| LabError::BinaryNotFound)?;
+    let candidates = current_exe.ancestors().skip(1).take(2).map(|dir| dir.join("defib-lab"));
+    candidates.into_iter().find(|path| is_executable(path)).ok_or(LabError::BinaryNotFound)
 }
 
-fn may_begin() -> Result<(), LabError> {
-    match layout::lab() {
+fn check_preconditions() -> Result<(), LabError> {
+    match layout::lab_name() {
         _ if !geteuid().is_root() => Err(LabError::NotRoot),
-        lab if !layout::may_be_called(lab) => Err(LabError::Name),
+        lab if !layout::is_valid_lab_name(lab) => Err(LabError::InvalidName),
         _ => Ok(()),
     }
 }
 
-/// Sees that the system's programs are there; gives the folder of the CNI plugins.
+/// Checks that the system binaries exist, and returns the directory of the CNI plugins.
 fn check_tools() -> Result<PathBuf, LabError> {
-    may_begin()?;
-    let mut missing: Vec<(&str, &str)> = TOOLS.into_iter().filter(|(tool, _)| on_path(tool).is_none()).collect();
-    let cni = CNI_FOLDERS.into_iter().map(PathBuf::from).find(|folder| is_program(&folder.join("loopback")));
+    check_preconditions()?;
+    let mut missing: Vec<(&str, &str)> =
+        REQUIRED_TOOLS.into_iter().filter(|(tool, _)| find_in_path(tool).is_none()).collect();
+    let cni = CNI_DIRS.into_iter().map(PathBuf::from).find(|dir| is_executable(&dir.join("loopback")));
     if cni.is_none() {
         missing.push(("CNI's loopback plugin", "containernetworking-plugins"));
     }
@@ -516,19 +508,19 @@ fn check_tools() -> Result<PathBuf, LabError> {
             let tools: Vec<&str> = missing.iter().map(|(tool, _)| *tool).collect();
             let mut packages: Vec<&str> = missing.iter().map(|(_, package)| *package).collect();
             packages.dedup();
-            Err(LabError::Tools(tools.join(", "), packages.join(" ")))
+            Err(LabError::MissingTools(tools.join(", "), packages.join(" ")))
         }
     }
 }
 
-/// Held until dropped, or until the process ends in whatever way.
-fn lock(layout: &Layout) -> Result<File, LabError> {
-    let failed = |source| LabError::File { path: layout.lock(), source };
-    let file = File::options().create(true).truncate(false).write(true).open(layout.lock()).map_err(failed)?;
+/// Takes the lab's lock, which is held until it is dropped or the process exits.
+fn lock_lab(layout: &LabLayout) -> Result<File, LabError> {
+    let to_error = |source| LabError::File { path: layout.lock_file(), source };
+    let file = File::options().create(true).truncate(false).write(true).open(layout.lock_file()).map_err(to_error)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(std::fs::TryLockError::WouldBlock) => Err(LabError::Busy),
-        Err(std::fs::TryLockError::Error(source)) => Err(failed(source)),
+        Err(std::fs::TryLockError::Error(source)) => Err(to_error(source)),
     }
 }
 

@@ -1,8 +1,8 @@
-//! Where everything of the lab lies and what it is called: the one place that knows.
+//! The names, addresses and paths of everything in the lab.
 //!
-//! A process knows one lab, so names are fixed and need no handing around; only the run folder is a value. Where
-//! `DEFIB_LAB` names another lab, the process and whatever it starts know that one. Promised: all that the lab makes is
-//! found from here, which is what lets a teardown find it after a crash. Left out: making anything.
+//! A process works with one lab, so names are constants and only the run directory is a value. If `DEFIB_LAB` names
+//! another lab, the process and its children use that one. Everything that the lab creates can be found from here,
+//! which lets a teardown find it after a crash. This module creates nothing.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,61 +12,62 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
-/// Where each lab of the machine has its folder.
-pub(crate) const FOLDERS: &str = "/run";
-/// How the folders of all labs begin.
-pub(crate) const FIRST: &str = "defib-lab";
-/// The variable that names a lab beside the first one. Networks are namespaces, so both use the same addresses.
-pub const NAMED: &str = "DEFIB_LAB";
+/// The parent directory of every lab's run directory.
+pub(crate) const RUN_ROOT: &str = "/run";
+/// The name of the default lab, and the prefix of all other lab names.
+pub(crate) const LAB_PREFIX: &str = "defib-lab";
+/// The environment variable that names an additional lab. Each lab has its own network namespaces, so all use the same
+/// addresses.
+pub const LAB_NAME_VAR: &str = "DEFIB_LAB";
 /// The virtual address of the API servers.
 pub const VIP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
 /// The address of the ops host, where defib runs.
-pub const OPS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
-/// The bridge's own address: everybody's gateway, and the canary.
+pub const OPS_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
+/// The bridge's own address: the default gateway of all hosts, and the target of the network check.
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 254);
-/// The first address of the cluster's services, by which pods would reach the API server.
-pub const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
+/// The first Service IP of the cluster, at which pods would reach the API server.
+pub const KUBERNETES_SERVICE_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 /// The network device of a node and of the ops host.
-pub const DEVICE: &str = "eth0";
+pub const NETWORK_DEVICE: &str = "eth0";
 /// The bridge's device, in the bridge's namespace.
-pub const BRIDGE: &str = "br0";
-/// Where defib's lifeline listens, on the ops host.
-pub const LIFELINE: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
+pub const BRIDGE_DEVICE: &str = "br0";
+/// The address of defib's API fallback, on the ops host.
+pub const API_FALLBACK_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
 /// The port of an API server.
 pub const API_PORT: u16 = 6443;
 /// The port of a simulated machined.
 pub const TALOS_PORT: u16 = 50000;
-/// What an etcd may keep, in bytes: many times what the lab needs, and little enough to be filled in a test.
+/// etcd's storage quota: many times what the lab needs, but small enough to fill in a test.
 pub const ETCD_QUOTA_BYTES: u64 = 128 * 1024 * 1024;
-/// The port of an etcd for its clients.
+/// etcd's client port.
 pub const ETCD_PORT: u16 = 2379;
-/// The port of a Proxmox VE's API.
+/// The port of the Proxmox VE API.
 pub const PROXMOX_PORT: u16 = 8006;
 
-/// What the lab is called: `defib-lab`, or `defib-lab-NAME` where `DEFIB_LAB=NAME`. So is its cgroup, below the root of
-/// each hierarchy.
-pub fn lab() -> &'static str {
-    static LAB: LazyLock<String> = LazyLock::new(|| match std::env::var(NAMED) {
-        Ok(name) if !name.is_empty() => format!("{FIRST}-{name}"),
-        _ => FIRST.to_owned(),
+/// Returns the lab's name: `defib-lab`, or `defib-lab-NAME` if `DEFIB_LAB=NAME`. This is also the name of its cgroup
+/// under the root of each hierarchy.
+pub fn lab_name() -> &'static str {
+    static LAB: LazyLock<String> = LazyLock::new(|| match std::env::var(LAB_NAME_VAR) {
+        Ok(name) if !name.is_empty() => format!("{LAB_PREFIX}-{name}"),
+        _ => LAB_PREFIX.to_owned(),
     });
     &LAB
 }
 
-/// Whether a lab may be called so: paths of Unix sockets end at 108 bytes.
-pub(crate) fn may_be_called(lab: &str) -> bool {
-    let allowed = |letter: u8| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == b'-';
-    lab.len() <= FIRST.len() + 9 && lab.bytes().all(allowed)
+/// Returns whether a lab name is valid. The length is limited because Unix socket paths have at most 108 bytes.
+pub(crate) fn is_valid_lab_name(lab: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    lab.len() <= LAB_PREFIX.len() + 9 && lab.bytes().all(is_allowed)
 }
 
-/// What is not a node of the lab.
+/// The text is not the name of a lab node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not one of cp1, cp2, cp3, worker1, worker2")]
-pub struct NotANode(pub String);
+pub struct ParseNodeError(pub String);
 
 /// A node of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Node {
+pub enum LabNode {
     /// 192.0.2.1
     Cp1,
     /// 192.0.2.2
@@ -79,28 +80,32 @@ pub enum Node {
     Worker2,
 }
 
-impl Node {
-    /// All control planes, in order.
-    pub const ALL: [Self; 3] = [Self::Cp1, Self::Cp2, Self::Cp3];
+impl LabNode {
+    /// All control plane nodes, in order.
+    pub const CONTROL_PLANES: [Self; 3] = [Self::Cp1, Self::Cp2, Self::Cp3];
     /// The workers, which a lab has only on request.
     pub const WORKERS: [Self; 2] = [Self::Worker1, Self::Worker2];
 
-    /// The control planes, and then the workers.
-    pub fn every() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain(Self::WORKERS)
+    /// Returns the control plane nodes, followed by the workers.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::CONTROL_PLANES.into_iter().chain(Self::WORKERS)
     }
 
-    /// Whether it is a worker: a node without etcd, static pods and the VIP's agent.
+    /// Returns whether this is a worker: a node without etcd, static pods or the VIP agent.
     pub fn is_worker(self) -> bool {
         Self::WORKERS.contains(&self)
     }
 
-    /// The parts that it runs.
-    pub fn parts(self) -> &'static [Part] {
-        if self.is_worker() { &[Part::Containerd, Part::Kubelet, Part::Machined] } else { &Part::ALL }
+    /// Returns the components that the node runs.
+    pub fn components(self) -> &'static [LabComponent] {
+        if self.is_worker() {
+            &[LabComponent::Containerd, LabComponent::Kubelet, LabComponent::Machined]
+        } else {
+            &LabComponent::ALL
+        }
     }
 
-    /// Such as `cp1` or `worker1`: the node's name to Kubernetes, etcd and everybody.
+    /// Returns the node's name in Kubernetes, etcd and elsewhere, such as `cp1` or `worker1`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cp1 => "cp1",
@@ -111,7 +116,6 @@ impl Node {
         }
     }
 
-    /// The node's own address.
     pub fn address(self) -> Ipv4Addr {
         match self {
             Self::Cp1 => Ipv4Addr::new(192, 0, 2, 1),
@@ -122,13 +126,13 @@ impl Node {
         }
     }
 
-    /// The node's own API server.
-    pub fn api(self) -> SocketAddr {
+    /// Returns the address of the node's API server.
+    pub fn api_address(self) -> SocketAddr {
         (self.address(), API_PORT).into()
     }
 
-    /// The virtual machine that the node is, by its number on the Proxmox beneath: 101 to 103, 201 and 202.
-    pub fn vm(self) -> u64 {
+    /// Returns the node's VM ID on the simulated Proxmox: 101 to 103, 201 and 202.
+    pub fn vm_id(self) -> u64 {
         match self {
             Self::Cp1 => 101,
             Self::Cp2 => 102,
@@ -138,43 +142,42 @@ impl Node {
         }
     }
 
-    /// The control plane whose virtual machine has this number.
-    pub fn of_vm(id: u64) -> Option<Self> {
-        Self::ALL.into_iter().find(|node| node.vm() == id)
+    /// Returns the control plane node with this VM ID.
+    pub fn from_vm_id(id: u64) -> Option<Self> {
+        Self::CONTROL_PLANES.into_iter().find(|node| node.vm_id() == id)
     }
 
-    /// The machine's SMBIOS uuid, by which Talos and the Proxmox mean the same machine.
+    /// Returns the machine's SMBIOS UUID, by which both Talos and Proxmox identify it.
     pub fn uuid(self) -> String {
-        format!("00000000-0000-4000-8000-000000000{}", self.vm())
+        format!("00000000-0000-4000-8000-000000000{}", self.vm_id())
     }
 }
 
-impl fmt::Display for Node {
+impl fmt::Display for LabNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl FromStr for Node {
-    type Err = NotANode;
+impl FromStr for LabNode {
+    type Err = ParseNodeError;
 
-    fn from_str(text: &str) -> Result<Self, NotANode> {
-        Self::every().find(|node| node.name() == text).ok_or_else(|| NotANode(text.to_owned()))
+    fn from_str(text: &str) -> Result<Self, ParseNodeError> {
+        Self::all().find(|node| node.name() == text).ok_or_else(|| ParseNodeError(text.to_owned()))
     }
 }
 
-/// A host of the Proxmox VE beneath the nodes.
+/// A hypervisor host of the simulated Proxmox VE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Host {
+pub enum LabHypervisorHost {
     /// 192.0.2.11: every node is a virtual machine on it.
     Pve1,
-    /// 192.0.2.12: it has one guest, and answers for the other host, too.
+    /// 192.0.2.12: has one guest, and also serves API requests for the other host.
     Pve2,
 }
 
-impl Host {
-    /// Both, in order.
+impl LabHypervisorHost {
     pub const ALL: [Self; 2] = [Self::Pve1, Self::Pve2];
 
     /// `pve1` or `pve2`.
@@ -185,7 +188,6 @@ impl Host {
         }
     }
 
-    /// Its address.
     pub fn address(self) -> Ipv4Addr {
         match self {
             Self::Pve1 => Ipv4Addr::new(192, 0, 2, 11),
@@ -194,7 +196,7 @@ impl Host {
     }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for LabHypervisorHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -202,30 +204,30 @@ impl fmt::Display for Host {
 
 /// A network namespace of the lab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum LabNamespace {
     /// A node.
-    Node(Node),
-    /// A host beneath the nodes.
-    Host(Host),
+    Node(LabNode),
+    /// A hypervisor host.
+    Host(LabHypervisorHost),
     /// The host from which defib observes.
     Ops,
-    /// The bridge between them all.
+    /// The bridge that connects all other namespaces.
     Bridge,
 }
 
-impl Place {
-    /// Those that every lab has, the bridge first.
+impl LabNamespace {
+    /// The namespaces that every lab has, the bridge first.
     pub const ALL: [Self; 7] = [
         Self::Bridge,
         Self::Ops,
-        Self::Node(Node::Cp1),
-        Self::Node(Node::Cp2),
-        Self::Node(Node::Cp3),
-        Self::Host(Host::Pve1),
-        Self::Host(Host::Pve2),
+        Self::Node(LabNode::Cp1),
+        Self::Node(LabNode::Cp2),
+        Self::Node(LabNode::Cp3),
+        Self::Host(LabHypervisorHost::Pve1),
+        Self::Host(LabHypervisorHost::Pve2),
     ];
 
-    /// Its name; also that of its bridge port.
+    /// Returns the name of the namespace, which is also that of its bridge port.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node(node) => node.name(),
@@ -235,43 +237,42 @@ impl Place {
         }
     }
 
-    /// Its address.
     pub fn address(self) -> Ipv4Addr {
         match self {
             Self::Node(node) => node.address(),
             Self::Host(host) => host.address(),
-            Self::Ops => OPS,
+            Self::Ops => OPS_ADDRESS,
             Self::Bridge => GATEWAY,
         }
     }
 }
 
-impl FromStr for Place {
-    type Err = NotAPlace;
+impl FromStr for LabNamespace {
+    type Err = ParseNamespaceError;
 
-    fn from_str(text: &str) -> Result<Self, NotAPlace> {
-        let mut all = Self::ALL.into_iter().chain(Node::WORKERS.map(Self::Node));
-        all.find(|place| place.name() == text).ok_or_else(|| NotAPlace(text.to_owned()))
+    fn from_str(text: &str) -> Result<Self, ParseNamespaceError> {
+        let mut namespaces = Self::ALL.into_iter().chain(LabNode::WORKERS.map(Self::Node));
+        namespaces.find(|namespace| namespace.name() == text).ok_or_else(|| ParseNamespaceError(text.to_owned()))
     }
 }
 
-/// What is neither a node nor another namespace of the lab.
+/// The text is not the name of a lab namespace.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not one of cp1, cp2, cp3, worker1, worker2, pve1, pve2, ops, bridge")]
-pub struct NotAPlace(pub String);
+pub struct ParseNamespaceError(pub String);
 
-/// A part of a node that can be broken by itself.
+/// A component of a node that can be broken individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum LabComponent {
     /// The etcd member.
     Etcd,
-    /// The container runtime; its containers live on without it.
+    /// The container runtime. Its containers keep running without it.
     Containerd,
     /// The kubelet.
     Kubelet,
     /// The simulated machined.
     Machined,
-    /// The agent of the virtual address.
+    /// The VIP agent.
     Vip,
     /// The API server, a static pod.
     KubeApiserver,
@@ -279,8 +280,7 @@ pub enum Part {
     KubeControllerManager,
 }
 
-impl Part {
-    /// All of them.
+impl LabComponent {
     pub const ALL: [Self; 7] = [
         Self::Etcd,
         Self::Containerd,
@@ -291,7 +291,7 @@ impl Part {
         Self::KubeControllerManager,
     ];
 
-    /// Its name, as in `kill-etcd`.
+    /// Returns the component's name, as in `kill-etcd`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Etcd => "etcd",
@@ -304,104 +304,105 @@ impl Part {
         }
     }
 
-    /// Whether it runs in a cgroup of its own below the node's; the others are containers of the kubelet's.
+    /// Returns whether the component has its own cgroup under the node's. The others are the kubelet's containers.
     pub fn has_cgroup(self) -> bool {
         !matches!(self, Self::KubeApiserver | Self::KubeControllerManager)
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for LabComponent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-/// The files and folders of a lab.
+/// The paths of a lab's files and directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Layout {
-    run: PathBuf,
+pub struct LabLayout {
+    run_dir: PathBuf,
 }
 
-impl Default for Layout {
+impl Default for LabLayout {
     fn default() -> Self {
-        Self { run: Path::new(FOLDERS).join(lab()) }
+        Self { run_dir: Path::new(RUN_ROOT).join(lab_name()) }
     }
 }
 
-impl Layout {
-    /// The run folder: everything lies below it.
-    pub fn run(&self) -> &Path {
-        &self.run
+impl LabLayout {
+    /// Returns the run directory, which contains everything else.
+    pub fn run_dir(&self) -> &Path {
+        &self.run_dir
     }
 
-    /// Held exclusively while the lab goes up or down; beside the run folder, because that one comes and goes.
-    pub(crate) fn lock(&self) -> PathBuf {
-        self.run.with_extension("lock")
+    /// The file that is locked exclusively while the lab starts or stops. Next to the run directory, because that is
+    /// created and removed.
+    pub(crate) fn lock_file(&self) -> PathBuf {
+        self.run_dir.with_extension("lock")
     }
 
-    /// Exists once the lab has come up whole; holds when, and what it runs.
-    pub fn ready_mark(&self) -> PathBuf {
-        self.run.join("ready.json")
+    /// The file that exists once the lab is fully up. It records the start time and what the lab runs.
+    pub fn ready_marker(&self) -> PathBuf {
+        self.run_dir.join("ready.json")
     }
 
-    /// The file by which a namespace is held and joined.
-    pub fn namespace(&self, place: Place) -> PathBuf {
-        self.run.join("namespaces").join(place.name())
+    /// The file that keeps a namespace alive and is used to join it.
+    pub fn namespace(&self, namespace: LabNamespace) -> PathBuf {
+        self.run_dir.join("namespaces").join(namespace.name())
     }
 
     /// Certificates and keys.
     pub fn pki(&self) -> PathBuf {
-        self.run.join("pki")
+        self.run_dir.join("pki")
     }
 
-    /// The certificate of an authority or a holder, by its name: `kubernetes-ca`, `defib-etcd`, `admin`, …
+    /// The certificate of a CA or a subject, by name: `kubernetes-ca`, `defib-etcd`, `admin`, …
     pub fn certificate(&self, name: &str) -> PathBuf {
         self.pki().join(format!("{name}.crt"))
     }
 
-    /// The key beside [`Layout::certificate`].
+    /// The key beside [`LabLayout::certificate`].
     pub fn key(&self, name: &str) -> PathBuf {
         self.pki().join(format!("{name}.key"))
     }
 
-    /// defib's configuration, mode observe.
+    /// defib's configuration, in observe mode.
     pub fn config(&self) -> PathBuf {
-        self.run.join("defib.yaml")
+        self.run_dir.join("defib.yaml")
     }
 
-    /// defib's configuration for the drills: mode act, a journal and playbooks of its own.
+    /// defib's configuration for drills: act mode, with its own journal and playbooks.
     pub fn drill_config(&self) -> PathBuf {
-        self.run.join("defib-drill.yaml")
+        self.run_dir.join("defib-drill.yaml")
     }
 
-    /// The journal folder that [`Layout::drill_config`] names.
+    /// The journal directory that [`LabLayout::drill_config`] names.
     pub fn drill_journal(&self) -> PathBuf {
-        self.run.join("drill-journal")
+        self.run_dir.join("drill-journal")
     }
 
-    /// The playbooks that [`Layout::drill_config`] names.
+    /// The playbooks that [`LabLayout::drill_config`] names.
     pub fn drill_playbooks(&self) -> PathBuf {
-        self.run.join("drill-playbooks")
+        self.run_dir.join("drill-playbooks")
     }
 
-    /// A talosconfig with the contexts `lab` (os:operator) and `reader` (os:reader).
+    /// A talosconfig with the contexts `lab_name` (os:operator) and `reader` (os:reader).
     pub fn talosconfig(&self) -> PathBuf {
-        self.run.join("talosconfig")
+        self.run_dir.join("talosconfig")
     }
 
     /// A kubeconfig for an administrator, through the VIP.
     pub fn kubeconfig(&self) -> PathBuf {
-        self.run.join("kubeconfig")
+        self.run_dir.join("kubeconfig")
     }
 
-    /// The root folder that all nodes of real Talos share.
+    /// The root directory that all real Talos nodes share.
     pub(crate) fn talos_root(&self) -> PathBuf {
-        self.run.join("talos/root")
+        self.run_dir.join("talos/root")
     }
 
-    /// The machine configuration of all nodes of real Talos.
+    /// The machine configuration of all real Talos nodes.
     pub(crate) fn talos_config(&self) -> PathBuf {
-        self.run.join("talos/controlplane.yaml")
+        self.run_dir.join("talos/controlplane.yaml")
     }
 
     /// Whether the nodes are real Talos.
@@ -411,88 +412,88 @@ impl Layout {
 
     /// The image that all containers of the lab share.
     pub fn image(&self) -> PathBuf {
-        self.run.join("image.tar")
+        self.run_dir.join("image.tar")
     }
 
-    /// A program of the control plane, such as `etcd`: a link to where it was found or built.
-    pub fn program(&self, name: &str) -> PathBuf {
-        self.run.join("programs").join(name)
+    /// A symlink to a control plane binary, such as `etcd`, where it was found or built.
+    pub fn binary(&self, name: &str) -> PathBuf {
+        self.run_dir.join("programs").join(name)
     }
 
-    /// A node's own folder.
-    pub fn node(&self, node: Node) -> PathBuf {
-        self.run.join(node.name())
+    /// A node's own directory.
+    pub fn node(&self, node: LabNode) -> PathBuf {
+        self.run_dir.join(node.name())
     }
 
     /// The workers of this lab: both, or none.
-    pub fn workers(&self) -> impl Iterator<Item = Node> {
-        Node::WORKERS.into_iter().filter(|worker| self.node(*worker).exists())
+    pub fn workers(&self) -> impl Iterator<Item = LabNode> {
+        LabNode::WORKERS.into_iter().filter(|worker| self.node(*worker).exists())
     }
 
-    /// The nodes of this lab: the control planes, and then its workers.
-    pub fn nodes(&self) -> impl Iterator<Item = Node> {
-        Node::ALL.into_iter().chain(self.workers())
+    /// The nodes of this lab: the control plane nodes, followed by the workers.
+    pub fn nodes(&self) -> impl Iterator<Item = LabNode> {
+        LabNode::CONTROL_PLANES.into_iter().chain(self.workers())
     }
 
-    /// What a part of a node writes: its stdout and stderr. Pods write elsewhere.
-    pub fn log(&self, node: Node, part: Part) -> PathBuf {
-        self.node(node).join(format!("{part}.log"))
+    /// The stdout and stderr of a node's component. Pods log elsewhere.
+    pub fn log(&self, node: LabNode, component: LabComponent) -> PathBuf {
+        self.node(node).join(format!("{component}.log"))
     }
 
-    /// The calls that a node's machined took, one JSON object a line: [`crate::CallRecord`].
-    pub fn call_log(&self, node: Node) -> PathBuf {
+    /// The calls that a node's machined received, one JSON object per line: [`crate::CallRecord`].
+    pub fn call_log(&self, node: LabNode) -> PathBuf {
         self.node(node).join("calls.jsonl")
     }
 
-    /// By how much a node's clock is off, in ms; absent where it is right.
-    pub fn clock_offset(&self, node: Node) -> PathBuf {
+    /// The offset of a node's clock, in ms. Absent if the clock is correct.
+    pub fn clock_offset(&self, node: LabNode) -> PathBuf {
         self.node(node).join("clock-offset-ms")
     }
 
-    /// Where this file is, a node's machined says that the machine booted ten minutes earlier than it did.
-    pub fn settled(&self, node: Node) -> PathBuf {
+    /// If this file exists, the node's machined reports a boot time ten minutes earlier than the real one.
+    pub fn backdate_boot_marker(&self, node: LabNode) -> PathBuf {
         self.node(node).join("settled")
     }
 
-    /// Where this file is, the next restart of a service gets lost on its way to the node's machined, and the file with
-    /// it.
-    pub fn lost_restart(&self, node: Node) -> PathBuf {
+    /// If this file exists, the next service restart request to the node's machined is lost, and the file is removed.
+    pub fn lose_restart_marker(&self, node: LabNode) -> PathBuf {
         self.node(node).join("lose-a-restart")
     }
 
-    /// What the Proxmox beneath the nodes is told: its hosts, guests and rights. Faults change it.
-    pub fn proxmox(&self) -> PathBuf {
-        self.run.join("proxmox.json")
+    /// The state of the simulated Proxmox: its hosts, guests and permissions. Faults modify it.
+    pub fn proxmox_state(&self) -> PathBuf {
+        self.run_dir.join("proxmox.json")
     }
 
-    /// The secret of an API token of the Proxmox: `watch`, `act` or `lab`.
+    /// The secret of a Proxmox API token: `watch`, `act` or `lab_name`.
     pub fn proxmox_secret(&self, token: &str) -> PathBuf {
         self.pki().join(format!("pve-{token}.secret"))
     }
 
-    /// What the Proxmox and the guests beside the nodes write.
+    /// The output of the simulated Proxmox and of the guests that are not nodes.
     pub fn proxmox_log(&self) -> PathBuf {
-        self.run.join("proxmox.log")
+        self.run_dir.join("proxmox.log")
     }
 
     /// The socket of a node's container runtime.
-    pub fn containerd_socket(&self, node: Node) -> PathBuf {
+    pub fn containerd_socket(&self, node: LabNode) -> PathBuf {
         self.node(node).join("containerd.sock")
     }
 }
 
-/// The cgroup of a host: those of its guests lie in it. Relative to the root of a hierarchy, without a slash.
-pub fn host_cgroup(host: Host) -> String {
-    format!("{}/{host}", lab())
+/// Returns the cgroup of a hypervisor host, which contains those of its guests. Relative to the root of a hierarchy,
+/// without a leading slash.
+pub fn host_cgroup(host: LabHypervisorHost) -> String {
+    format!("{}/{host}", lab_name())
 }
 
-/// The cgroup of a node, which is a guest of `pve1`; of one part of it where `part` has one.
-pub fn cgroup(node: Node, part: Option<Part>) -> String {
-    // A worker is a guest that the Proxmox has in every lab, and keeps under its number.
-    let guest = if node.is_worker() { node.vm().to_string() } else { node.to_string() };
-    let own = format!("{}/{guest}", host_cgroup(Host::Pve1));
-    match part {
-        Some(part) if part.has_cgroup() => format!("{own}/{part}"),
-        _ => own,
+/// Returns the cgroup of a node, which is a guest of `pve1`, or that of `component` if it has its own.
+pub fn node_cgroup(node: LabNode, component: Option<LabComponent>) -> String {
+    // A worker is a guest that Proxmox has in every lab, and its cgroup is named after its VM ID.
+    let guest = if node.is_worker() { node.vm_id().to_string() } else { node.to_string() };
+    let node_path = format!("{}/{guest}", host_cgroup(LabHypervisorHost::Pve1));
+    match component {
+        Some(component) if component.has_cgroup() => format!("{node_path}/{component}"),
+        _ => node_path,
     }
 }

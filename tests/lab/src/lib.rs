@@ -1,14 +1,15 @@
-//! A control plane of real parts on one Linux machine, to break and to watch being recovered.
+//! A control plane of real components on one Linux machine, for injecting faults and observing the recovery.
 //!
-//! [`Lab`] is the whole: raise it, find it, break it, heal it, take it down. Each node is a network namespace and a
-//! cgroup with a real etcd, containerd, kubelet, API server and controller manager; simulated are Talos's machined in
-//! front of them, and the agent that moves the VIP ([`vip`]). [`drill`]s play an outage on it and judge what comes
-//! back. The processes of a lab are the `defib-lab` program: [`program`] says where it is looked for. It needs root.
+//! [`Lab`] is the entry point: start, find, break, heal and tear down a lab. Each node is a network namespace and a
+//! cgroup with a real etcd, containerd, kubelet, API server and controller manager. Talos's machined and the agent that
+//! moves the VIP ([`vip`]) are simulated. A [`drill`] injects an outage and evaluates the recovery. A lab's processes
+//! run the `defib-lab` binary, which [`find_lab_binary`] locates. Requires root.
 //!
-//! Left out, by intent: anything of defib's. The lab judges defib, so it shares no code with it.
+//! The lab tests defib, so it deliberately shares no code with it.
 
 mod api;
 mod bare;
+mod binaries;
 pub mod drill;
 mod exec;
 pub mod fault;
@@ -21,7 +22,6 @@ mod machined;
 mod node;
 mod pki;
 mod power;
-mod programs;
 pub mod proxmox;
 mod ready;
 mod relay;
@@ -33,18 +33,18 @@ pub mod traffic;
 pub mod vip;
 mod workers;
 
-pub use api::ApiError;
-pub use exec::{ExecError, Joined, exec};
-pub use fault::Fault;
-pub use https::HttpsError;
-pub use join::{JoinError, run as run_join};
-pub use lab::{About, Claim, Lab, LabError, UpOptions, program};
-pub use layout::{Layout, Node, Part, Place};
-pub use machined::{CallRecord, MachinedError, run as run_machined};
-pub use programs::{
-    Program, ProgramsError, provide as provide_programs, provide_axe, provide_clients, provide_judges,
-    provide_proxmox_judges, provide_talos,
+pub use api::KubeApiError;
+pub use binaries::{
+    ProvideBinaryError, ProvidedBinary, provide as provide_programs, provide_axe, provide_clients,
+    provide_proxmox_clients, provide_reference_clients, provide_talos,
 };
-pub use relay::{RelayError, relay};
-pub use talos::{EnterError, ImagesError, TalosError};
+pub use exec::{ExecError, ExecTarget, exec};
+pub use fault::LabFault;
+pub use https::LabHttpsError;
+pub use join::{EtcdJoinError, rejoin as run_join};
+pub use lab::{Lab, LabClaim, LabError, LabMetadata, LabUpOptions, find_lab_binary};
+pub use layout::{LabComponent, LabLayout, LabNamespace, LabNode};
+pub use machined::{CallRecord, MachinedError, run as run_machined};
+pub use relay::{PortRelayError, relay};
+pub use talos::{EnterError, ImageRegistryError, TalosLabError};
 pub use talos::{enter::enter as become_talos_node, images::serve as serve_images};

@@ -1,4 +1,4 @@
-//! `defib-lab`: what was typed, done.
+//! The entry point of the `defib-lab` binary.
 
 mod cli;
 

@@ -1,9 +1,9 @@
-//! The lab's credentials, made anew at each start by Talos's own code: three authorities and everybody who is somebody.
+//! The lab's credentials: three CAs and all their certificates, generated at each start by Talos's own code.
 //!
-//! Who gets which certificate is said here; the program `lab-talos` makes them, with the kinds of key, the labels and
-//! the subjects that a real cluster has. Promised: each program gets only what its own part needs, and a key file is
-//! readable by root alone. As on Talos, the certificate of its API is valid for a day, and all others for a year. Left
-//! out: renewal, so defib rightly warns of a lab that has been up for 18 hours.
+//! This module decides who gets which certificate. The `lab-talos` binary generates them, with the key types, labels
+//! and subjects of a real cluster. Each process gets only what its component needs, and key files are readable only by
+//! root. As on Talos, the Talos API certificate is valid for a day and all others for a year. Nothing is renewed, so
+//! defib rightly warns about a lab that has been up for 18 hours.
 
 use std::io::Write;
 use std::net::IpAddr;
@@ -14,58 +14,53 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Serialize;
 
-use crate::layout::{Layout, Node, SERVICE, VIP};
+use crate::layout::{KUBERNETES_SERVICE_IP, LabLayout, LabNode, VIP};
 
-/// The program that makes them.
-const MAKER: &str = "lab-talos";
+/// The binary that generates the credentials.
+const GENERATOR_BINARY: &str = "lab-talos";
 
-/// Why there are no credentials.
+/// Why the credentials were not generated.
 #[derive(Debug, thiserror::Error)]
-pub enum PkiError {
-    /// The program that makes them could not be run.
-    #[error("cannot run {}", program.display())]
-    Run {
-        /// The program.
-        program: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// It ran and made none.
+pub enum LabPkiError {
+    /// The generator could not be run.
+    #[error("cannot run {}", binary.display())]
+    Run { binary: PathBuf, source: std::io::Error },
+    /// The generator ran and failed.
     #[error("the lab's credentials were not made: {0}")]
-    Make(String),
+    Generate(String),
 }
 
-/// Why a key is not to be had.
+/// Why a private key could not be loaded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum KeyError {
+pub(crate) enum PrivateKeyError {
     /// The file could not be read.
     #[error(transparent)]
     Read(#[from] std::io::Error),
-    /// It holds no key.
+    /// The file holds no key.
     #[error(transparent)]
     Pem(#[from] rustls::pki_types::pem::Error),
 }
 
-/// What is asked of the program that makes them.
+/// The input of the generator.
 #[derive(Serialize)]
-struct Wanted {
-    holders: Vec<Holder>,
+struct PkiRequest {
+    holders: Vec<CertificateSpec>,
     talosconfig: PathBuf,
     endpoints: Vec<IpAddr>,
-    /// The first is the current one.
-    contexts: Vec<Context>,
+    /// The first is the current context.
+    contexts: Vec<TalosconfigContextSpec>,
 }
 
-/// A context of the talosconfig: its client and what it may do.
+/// A talosconfig context and the role of its client certificate.
 #[derive(Serialize)]
-struct Context {
+struct TalosconfigContextSpec {
     name: &'static str,
     role: &'static str,
 }
 
-/// Who a certificate is for.
+/// A certificate to generate.
 #[derive(Serialize)]
-struct Holder {
+struct CertificateSpec {
     name: String,
     authority: &'static str,
     common_name: String,
@@ -76,46 +71,46 @@ struct Holder {
     client: bool,
 }
 
-/// Makes every certificate and key of the lab in [`Layout::pki`], which must be there, and the talosconfig.
-pub(crate) fn make(layout: &Layout) -> Result<(), PkiError> {
+/// Generates all certificates and keys of the lab in [`LabLayout::pki`], which must exist, and the talosconfig.
+pub(crate) fn generate(layout: &LabLayout) -> Result<(), LabPkiError> {
     let mut holders = Vec::new();
-    for node in Node::ALL {
-        holders.extend(of_node(node));
+    for node in LabNode::CONTROL_PLANES {
+        holders.extend(node_certificates(node));
     }
-    for worker in Node::WORKERS {
-        let [_, machined, _, kubelet] = of_node(worker);
+    for worker in LabNode::WORKERS {
+        let [_, machined, _, kubelet] = node_certificates(worker);
         holders.extend([machined, kubelet]);
     }
     holders.extend([
-        // With it a control plane passes a call on, in the name of its caller.
-        client("talos", "apid", "apid", "os:impersonator"),
-        client("etcd", "apiserver-etcd", "kube-apiserver-etcd-client", ""),
-        client("etcd", "machined-etcd", "machined", ""),
-        client("etcd", "defib-etcd", "defib", ""),
-        client("kubernetes", "admin", "lab-admin", "system:masters"),
-        client("kubernetes", "vip", "vip-agent", "system:masters"),
-        client("kubernetes", "controller-manager", "system:kube-controller-manager", ""),
+        // A control plane node uses this to proxy a call on behalf of its caller.
+        client_certificate("talos", "apid", "apid", "os:impersonator"),
+        client_certificate("etcd", "apiserver-etcd", "kube-apiserver-etcd-client", ""),
+        client_certificate("etcd", "machined-etcd", "machined", ""),
+        client_certificate("etcd", "defib-etcd", "defib", ""),
+        client_certificate("kubernetes", "admin", "lab-admin", "system:masters"),
+        client_certificate("kubernetes", "vip", "vip-agent", "system:masters"),
+        client_certificate("kubernetes", "controller-manager", "system:kube-controller-manager", ""),
         // Kubernetes' own roles let this group read the health endpoints and the metrics, and nothing else.
-        client("kubernetes", "defib-kubernetes", "defib", "system:monitoring"),
+        client_certificate("kubernetes", "defib-kubernetes", "defib", "system:monitoring"),
     ]);
-    let wanted = Wanted {
+    let request = PkiRequest {
         holders,
         talosconfig: layout.talosconfig(),
-        endpoints: Node::ALL.map(|node| node.address().into()).to_vec(),
+        endpoints: LabNode::CONTROL_PLANES.map(|node| node.address().into()).to_vec(),
         contexts: vec![
-            Context { name: "lab", role: "os:operator" },
-            Context { name: "reader", role: "os:reader" },
-            Context { name: "admin", role: "os:admin" },
+            TalosconfigContextSpec { name: "lab", role: "os:operator" },
+            TalosconfigContextSpec { name: "reader", role: "os:reader" },
+            TalosconfigContextSpec { name: "admin", role: "os:admin" },
         ],
     };
-    have_made(&layout.program(MAKER), &layout.pki(), &wanted)
+    run_generator(&layout.binary(GENERATOR_BINARY), &layout.pki(), &request)
 }
 
-fn of_node(node: Node) -> [Holder; 4] {
+fn node_certificates(node: LabNode) -> [CertificateSpec; 4] {
     let addresses = vec![node.address().into(), IpAddr::from([127, 0, 0, 1])];
     let hosts = vec![node.name(), "localhost"];
-    let server = |authority, part: &str, common_name: &str| Holder {
-        name: format!("{part}-{node}"),
+    let server = |authority, component: &str, common_name: &str| CertificateSpec {
+        name: format!("{component}-{node}"),
         authority,
         common_name: common_name.to_owned(),
         organization: "",
@@ -124,22 +119,28 @@ fn of_node(node: Node) -> [Holder; 4] {
         server: true,
         client: false,
     };
-    // An etcd member is its peers' server and their client.
-    let etcd = Holder { client: true, ..server("etcd", "etcd", node.name()) };
+    // An etcd member is both a server and a client of its peers.
+    let etcd = CertificateSpec { client: true, ..server("etcd", "etcd", node.name()) };
     let mut apiserver = server("kubernetes", "apiserver", "kube-apiserver");
-    apiserver.addresses.extend([IpAddr::from(VIP), IpAddr::from(SERVICE)]);
+    apiserver.addresses.extend([IpAddr::from(VIP), IpAddr::from(KUBERNETES_SERVICE_IP)]);
     apiserver.hosts.extend([
         "kubernetes",
         "kubernetes.default",
         "kubernetes.default.svc",
         "kubernetes.default.svc.cluster.local",
     ]);
-    let kubelet = client("kubernetes", &format!("kubelet-{node}"), &format!("system:node:{node}"), "system:nodes");
+    let kubelet =
+        client_certificate("kubernetes", &format!("kubelet-{node}"), &format!("system:node:{node}"), "system:nodes");
     [etcd, server("talos", "machined", node.name()), apiserver, kubelet]
 }
 
-fn client(authority: &'static str, name: &str, common_name: &str, organization: &'static str) -> Holder {
-    Holder {
+fn client_certificate(
+    authority: &'static str,
+    name: &str,
+    common_name: &str,
+    organization: &'static str,
+) -> CertificateSpec {
+    CertificateSpec {
         name: name.to_owned(),
         authority,
         common_name: common_name.to_owned(),
@@ -151,28 +152,28 @@ fn client(authority: &'static str, name: &str, common_name: &str, organization: 
     }
 }
 
-fn have_made(program: &Path, folder: &Path, wanted: &Wanted) -> Result<(), PkiError> {
-    let run = |source| PkiError::Run { program: program.to_owned(), source };
-    let mut child = Command::new(program)
+fn run_generator(binary: &Path, directory: &Path, request: &PkiRequest) -> Result<(), LabPkiError> {
+    let run_error = |source| LabPkiError::Run { binary: binary.to_owned(), source };
+    let mut child = Command::new(binary)
         .arg("credentials")
-        .arg(folder)
+        .arg(directory)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(run)?;
-    let orders = serde_json::to_vec(wanted).map_err(|e| run(e.into()))?;
-    // What it did not read it says itself, better than a broken pipe does. Dropped, the pipe ends.
-    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(&orders));
-    let output = child.wait_with_output().map_err(run)?;
+        .map_err(run_error)?;
+    let input = serde_json::to_vec(request).map_err(|e| run_error(e.into()))?;
+    // Ignore a broken pipe: the generator's own error says more. Dropping `stdin` closes the pipe.
+    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(&input));
+    let output = child.wait_with_output().map_err(run_error)?;
     if output.status.success() {
         return Ok(());
     }
-    Err(PkiError::Make(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+    Err(LabPkiError::Generate(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }
 
-/// Reads a private key as Talos writes it: PKCS#8 behind the label `ED25519 PRIVATE KEY`, which rustls does not know.
-pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, KeyError> {
+/// Reads a private key as Talos writes it: PKCS#8 under the label `ED25519 PRIVATE KEY`, which rustls does not know.
+pub(crate) fn load_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, PrivateKeyError> {
     let text = std::fs::read_to_string(path)?.replace("ED25519 PRIVATE KEY", "PRIVATE KEY");
     Ok(PrivateKeyDer::from_pem_slice(text.as_bytes())?)
 }
@@ -182,13 +183,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_of_talos_is_read() {
-        // `secrets.NewBundle` of Talos 1.13.9 wrote it.
+    fn reads_talos_key() {
+        // Generated by `secrets.NewBundle` of Talos 1.13.9.
         let key = "-----BEGIN ED25519 PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIAHOcdxUxqqquRi4g1M6j7hNeVWAp4SpZn6q8jzRGeQP\n-----END ED25519 PRIVATE KEY-----\n";
-        let folder = std::env::temp_dir().join(format!("defib-lab-key-{}", std::process::id()));
-        std::fs::write(&folder, key).unwrap();
-        let read = private_key(&folder);
-        std::fs::remove_file(&folder).unwrap();
+        let path = std::env::temp_dir().join(format!("defib-lab-key-{}", std::process::id()));
+        std::fs::write(&path, key).unwrap();
+        let read = load_private_key(&path);
+        std::fs::remove_file(&path).unwrap();
         assert!(matches!(read, Ok(PrivateKeyDer::Pkcs8(_))), "{read:?}");
     }
 }

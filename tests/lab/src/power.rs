@@ -1,70 +1,70 @@
-//! A node's power: taken away as by a pulled plug, and given back by the node's own start.
+//! Powers a node off, like a pulled plug, and on again.
 //!
-//! Whoever does it lives outside the node, as a hypervisor does: nothing of the node survives to boot it. What a
-//! machine keeps in memory alone is gone afterwards: processes, mounts, the runtime's state, an address that it
-//! carried. Nobody hears a farewell, because the cable is out meanwhile. Left out: stopping services in turn first, as
-//! Talos does where it is not told to force, and the minute that firmware takes. A node whose data is erased meanwhile
-//! joins etcd anew; images and pods are kept, which Talos's partition EPHEMERAL holds, too.
+//! The process that does this runs outside the node, like a hypervisor, because nothing in the node survives to boot
+//! it. All in-memory state is lost: processes, mounts, the runtime's state and the VIP. Peers see no connections close,
+//! because the network link is down in the meantime. Does not first stop the services in order, as Talos does without
+//! force, and does not simulate the minute that firmware takes. A node whose data is erased rejoins etcd as a new
+//! member; its images and pods are kept, although Talos's EPHEMERAL partition holds those too.
 
 use std::fs::File;
 use std::path::PathBuf;
 
 use crate::join;
 use crate::lab::{Lab, LabError};
-use crate::layout::{Layout, Node, Part, Place, VIP, cgroup};
+use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
 use crate::system::network;
-use crate::system::process::{ProcessError, leave_running};
+use crate::system::process::{ProcessError, spawn_detached};
 use crate::teardown;
 
 impl Lab {
-    /// Reboots a node; returns when it boots, before it serves.
-    pub fn reboot(&self, node: Node) -> Result<(), LabError> {
-        self.cycle(node, false)
+    /// Reboots a node. Returns when it boots, before it serves.
+    pub fn reboot(&self, node: LabNode) -> Result<(), LabError> {
+        self.power_cycle(node, false)
     }
 
-    /// The same, and erases the data of its etcd while it is off.
-    pub fn erase(&self, node: Node) -> Result<(), LabError> {
-        self.cycle(node, true)
+    /// Reboots a node, erasing its etcd data while it is off.
+    pub fn erase_and_reboot(&self, node: LabNode) -> Result<(), LabError> {
+        self.power_cycle(node, true)
     }
 
-    /// Takes a node's power away, until [`Lab::power_on`].
-    pub(crate) fn power_off(&self, node: Node) -> Result<(), LabError> {
-        let _power = hold(self.layout(), node)?;
-        self.cut(node)
+    /// Powers a node off until [`Lab::power_on`].
+    pub(crate) fn power_off(&self, node: LabNode) -> Result<(), LabError> {
+        let _lock = lock_power(self.layout(), node)?;
+        self.cut_power(node)
     }
 
-    /// Gives it back; returns when the node boots.
-    pub(crate) fn power_on(&self, node: Node) -> Result<(), LabError> {
-        let _power = hold(self.layout(), node)?;
-        self.give(node)
+    /// Powers a node on. Returns when it boots.
+    pub(crate) fn power_on(&self, node: LabNode) -> Result<(), LabError> {
+        let _lock = lock_power(self.layout(), node)?;
+        self.restore_power(node)
     }
 
-    fn cycle(&self, node: Node, erase: bool) -> Result<(), LabError> {
-        let _power = hold(self.layout(), node)?;
-        self.cut(node)?;
+    fn power_cycle(&self, node: LabNode, erase: bool) -> Result<(), LabError> {
+        let _lock = lock_power(self.layout(), node)?;
+        self.cut_power(node)?;
         if erase {
-            join::forget(self.layout(), node).map_err(|(path, source)| LabError::File { path, source })?;
+            join::wipe_data(self.layout(), node).map_err(|(path, source)| LabError::File { path, source })?;
         }
-        self.give(node)
+        self.restore_power(node)
     }
 
-    fn cut(&self, node: Node) -> Result<(), LabError> {
-        network::set_port(self.layout(), Place::Node(node), false)?;
-        self.cgroups().kill_all(&cgroup(node, None))?;
-        network::drop_address(self.layout(), Place::Node(node), VIP)?;
-        // From its next boot on, the machine says when that was.
-        let _ = std::fs::remove_file(self.layout().settled(node));
-        Ok(teardown::memory(&self.layout().node(node))?)
+    fn cut_power(&self, node: LabNode) -> Result<(), LabError> {
+        network::set_link(self.layout(), LabNamespace::Node(node), false)?;
+        self.cgroups().kill_all(&node_cgroup(node, None))?;
+        network::remove_address(self.layout(), LabNamespace::Node(node), VIP)?;
+        // From its next boot on, the machine reports its real boot time.
+        let _ = std::fs::remove_file(self.layout().backdate_boot_marker(node));
+        Ok(teardown::clear_volatile_state(&self.layout().node(node))?)
     }
 
-    fn give(&self, node: Node) -> Result<(), LabError> {
-        network::set_port(self.layout(), Place::Node(node), true)?;
+    fn restore_power(&self, node: LabNode) -> Result<(), LabError> {
+        network::set_link(self.layout(), LabNamespace::Node(node), true)?;
         self.boot(node)
     }
 }
 
-/// Held by whoever takes a node's power away or gives it back, so that nobody boots it twice.
-pub(crate) fn hold(layout: &Layout, node: Node) -> Result<File, LabError> {
+/// Takes the lock that is held while a node is powered off or on, so that it is not booted twice.
+pub(crate) fn lock_power(layout: &LabLayout, node: LabNode) -> Result<File, LabError> {
     let path = layout.node(node).join("power.lock");
     let open = || {
         let file = File::options().create(true).truncate(false).write(true).open(&path)?;
@@ -73,10 +73,15 @@ pub(crate) fn hold(layout: &Layout, node: Node) -> Result<File, LabError> {
     open().map_err(|source| LabError::File { path: path.clone(), source })
 }
 
-/// Has a node rebooted by a process that is no part of it, as its own machined asks; its data may be erased meanwhile.
-pub(crate) fn ask(layout: &Layout, node: Node, program: PathBuf, erase: bool) -> Result<(), ProcessError> {
-    let mut command = std::process::Command::new(&program);
-    command.args(["exec", "--detach", Place::Ops.name(), "--"]).arg(&program).args(["reboot", node.name()]);
+/// Spawns a process outside the node that reboots it, optionally erasing its data. Called by the node's own machined.
+pub(crate) fn request_reboot(
+    layout: &LabLayout,
+    node: LabNode,
+    binary: PathBuf,
+    erase: bool,
+) -> Result<(), ProcessError> {
+    let mut command = std::process::Command::new(&binary);
+    command.args(["exec", "--detach", LabNamespace::Ops.name(), "--"]).arg(&binary).args(["reboot", node.name()]);
     command.args(erase.then_some("--erase"));
-    leave_running(command, &layout.log(node, Part::Machined)).map(drop)
+    spawn_detached(command, &layout.log(node, LabComponent::Machined)).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Waiting until a lab serves: asked from the ops host, as a user would.
+//! Waits until a lab is ready. Checks from the ops host, as a user would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -8,171 +8,177 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 
-use crate::api::Api;
-use crate::https::{HttpsClient, HttpsError};
-use crate::layout::{API_PORT, Layout, Node, Place, VIP};
+use crate::api::KubeApiClient;
+use crate::https::{LabHttpsClient, LabHttpsError};
+use crate::layout::{API_PORT, LabLayout, LabNamespace, LabNode, VIP};
 use crate::system::namespace::{self, NamespaceError};
 
-/// From start to service: about 30 s on two cores, and kube-vip's lease on top. Real Talos takes three minutes: its
-/// etcd members join one after the other.
-const DEADLINE: Duration = Duration::from_secs(300);
-/// For one answer; a busy API server takes a second.
-const ANSWER: Duration = Duration::from_secs(3);
-/// For one answer while everything starts.
-const FIRST_ANSWER: Duration = Duration::from_secs(1);
-/// Between two questions.
-const ASK_EVERY: Duration = Duration::from_millis(200);
-/// A kubelet's own health, on the loopback device of its node.
-const KUBELET: ([u8; 4], u16) = ([127, 0, 0, 1], 10248);
+/// Startup takes about 30 s on two cores, plus kube-vip's lease. Real Talos takes three minutes, because its etcd
+/// members join one at a time.
+const READY_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout of one request. A busy API server takes a second.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout of one request during startup.
+const STARTUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The kubelet's health endpoint, on its node's loopback device.
+const KUBELET_HEALTHZ: ([u8; 4], u16) = ([127, 0, 0, 1], 10248);
 
-/// Why a lab does not serve.
+/// Why a lab is not ready.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadyError {
+pub enum LabReadyError {
     /// Something did not become ready.
-    #[error("{} not ready after {} s; the logs are in {}", missing.join(", "), DEADLINE.as_secs(), logs.display())]
-    Late {
-        /// What is not.
+    #[error("{} not ready after {} s; the logs are in {}", missing.join(", "), READY_TIMEOUT.as_secs(), logs.display())]
+    Timeout {
+        /// The components that are not ready.
         missing: Vec<String>,
-        /// Where to look.
+        /// The log directory.
         logs: std::path::PathBuf,
     },
-    /// The client could not be made.
+    /// The client could not be created.
     #[error(transparent)]
-    Client(#[from] HttpsError),
+    Client(#[from] LabHttpsError),
     /// The namespace is gone.
     #[error(transparent)]
     Namespace(#[from] NamespaceError),
-    /// No event loop.
+    /// The async runtime could not be started.
     #[error("cannot start an event loop")]
     Runtime(#[source] std::io::Error),
 }
 
-/// Waits for every kubelet, every API server and the VIP, all at once; tells `say` of each as it comes. Then waits
+/// Waits for every kubelet, every API server and the VIP, and reports each to `log` as it becomes ready. Then waits
 /// until the nodes are Ready.
-pub(crate) fn wait(layout: &Layout, say: &dyn Fn(&str)) -> Result<(), ReadyError> {
-    let began = Instant::now();
-    let late = |missing: Vec<String>| ReadyError::Late { missing, logs: layout.run().to_owned() };
-    let mut waiting: BTreeSet<Node> = Node::ALL.into();
+pub(crate) fn wait_until_ready(layout: &LabLayout, log: &dyn Fn(&str)) -> Result<(), LabReadyError> {
+    let started = Instant::now();
+    let timeout_error = |missing: Vec<String>| LabReadyError::Timeout { missing, logs: layout.run_dir().to_owned() };
+    let mut waiting: BTreeSet<LabNode> = LabNode::CONTROL_PLANES.into();
     while !waiting.is_empty() {
         for node in waiting.clone() {
             if kubelet_is_healthy(layout, node)? {
                 waiting.remove(&node);
             }
         }
-        if began.elapsed() > DEADLINE {
-            return Err(late(waiting.iter().map(|node| format!("the kubelet of {node} is")).collect()));
+        if started.elapsed() > READY_TIMEOUT {
+            return Err(timeout_error(waiting.iter().map(|node| format!("the kubelet of {node} is")).collect()));
         }
-        std::thread::sleep(if waiting.is_empty() { Duration::ZERO } else { ASK_EVERY });
+        std::thread::sleep(if waiting.is_empty() { Duration::ZERO } else { POLL_INTERVAL });
     }
     let mut targets: BTreeMap<String, SocketAddr> =
-        Node::ALL.iter().map(|node| (format!("the API server of {node}"), node.api())).collect();
+        LabNode::CONTROL_PLANES.iter().map(|node| (format!("the API server of {node}"), node.api_address())).collect();
     targets.insert("the VIP".to_owned(), (VIP, API_PORT).into());
-    let client = client(layout)?;
-    let (told, heard) = mpsc::channel::<String>();
+    let client = admin_client(layout)?;
+    let (ready_tx, ready_rx) = mpsc::channel::<String>();
     let waiting = targets.clone();
-    let asking = move || -> Result<(), ReadyError> {
-        in_runtime(async {
-            let asked: Vec<_> = waiting
+    let probe_all = move || -> Result<(), LabReadyError> {
+        block_on(async {
+            let tasks: Vec<_> = waiting
                 .into_iter()
                 .map(|(name, address)| {
-                    let (client, told) = (client.clone(), told.clone());
+                    let (client, ready_tx) = (client.clone(), ready_tx.clone());
                     tokio::spawn(async move {
                         while !is_ready(&client, address).await {
-                            tokio::time::sleep(ASK_EVERY).await;
+                            tokio::time::sleep(POLL_INTERVAL).await;
                         }
-                        // Who listened has given up.
-                        let _ = told.send(name);
+                        // Sending fails only if the receiver has given up.
+                        let _ = ready_tx.send(name);
                     })
                 })
                 .collect();
-            let all = async {
-                for one in asked {
-                    // A task that broke off never told, so its target counts as missing.
-                    let _ = one.await;
+            let join_all = async {
+                for task in tasks {
+                    // A task that panicked sent nothing, so its target counts as missing.
+                    let _ = task.await;
                 }
             };
-            let _ = tokio::time::timeout(DEADLINE.saturating_sub(began.elapsed()), all).await;
+            let _ = tokio::time::timeout(READY_TIMEOUT.saturating_sub(started.elapsed()), join_all).await;
         })
     };
-    let ops = layout.namespace(Place::Ops);
+    let ops = layout.namespace(LabNamespace::Ops);
     std::thread::scope(|scope| {
-        let asking = scope.spawn(move || namespace::inside(&ops, asking));
-        for name in heard {
-            say(&format!("{name} is ready after {:.1} s", began.elapsed().as_secs_f64()));
+        let prober = scope.spawn(move || namespace::run_inside(&ops, probe_all));
+        for name in ready_rx {
+            log(&format!("{name} is ready after {:.1} s", started.elapsed().as_secs_f64()));
             targets.remove(&name);
         }
-        asking.join().unwrap_or_else(|_| Err(NamespaceError::Thread(layout.namespace(Place::Ops))))?
+        prober.join().unwrap_or_else(|_| Err(NamespaceError::ThreadPanicked(layout.namespace(LabNamespace::Ops))))?
     })?;
     let missing: Vec<String> = targets.into_keys().map(|name| format!("{name} is")).collect();
     if !missing.is_empty() {
-        return Err(late(missing));
+        return Err(timeout_error(missing));
     }
     while !nodes_are_ready(layout) {
-        if began.elapsed() > DEADLINE {
-            return Err(late(vec!["a control-plane node is".to_owned()]));
+        if started.elapsed() > READY_TIMEOUT {
+            return Err(timeout_error(vec!["a control-plane node is".to_owned()]));
         }
-        std::thread::sleep(ASK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
 /// Whether Kubernetes reports every control-plane node as Ready.
-fn nodes_are_ready(layout: &Layout) -> bool {
-    let nodes = Api::at(layout, Node::Cp1.api()).and_then(|api| api.nodes()).unwrap_or_default();
-    Node::ALL.iter().all(|node| nodes.get(node.name()) == Some(&true))
+fn nodes_are_ready(layout: &LabLayout) -> bool {
+    let nodes =
+        KubeApiClient::new(layout, LabNode::Cp1.api_address()).and_then(|api| api.node_readiness()).unwrap_or_default();
+    LabNode::CONTROL_PLANES.iter().all(|node| nodes.get(node.name()) == Some(&true))
 }
 
-async fn is_ready(client: &HttpsClient, address: SocketAddr) -> bool {
-    // A VIP that nobody carries yet swallows connections for seconds; a fresh try finds it sooner.
-    let answer = client.ask(address, (Method::GET, "/readyz", Vec::new()), FIRST_ANSWER).await;
-    answer.is_ok_and(|answer| answer.status == 200)
+async fn is_ready(client: &LabHttpsClient, address: SocketAddr) -> bool {
+    // Connections to a VIP without a holder hang for seconds. A short timeout and a retry find it sooner.
+    let response = client.send(address, (Method::GET, "/readyz", Vec::new()), STARTUP_REQUEST_TIMEOUT).await;
+    response.is_ok_and(|response| response.status == 200)
 }
 
-fn client(layout: &Layout) -> Result<HttpsClient, HttpsError> {
-    HttpsClient::new(&layout.certificate("kubernetes-ca"), &layout.certificate("admin"), &layout.key("admin"))
+fn admin_client(layout: &LabLayout) -> Result<LabHttpsClient, LabHttpsError> {
+    LabHttpsClient::new(&layout.certificate("kubernetes-ca"), &layout.certificate("admin"), &layout.key("admin"))
 }
 
-fn in_runtime<T>(work: impl Future<Output = T>) -> Result<T, ReadyError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ReadyError::Runtime)?;
+fn block_on<T>(work: impl Future<Output = T>) -> Result<T, LabReadyError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LabReadyError::Runtime)?;
     Ok(runtime.block_on(work))
 }
 
-/// Whether a node's kubelet calls itself healthy.
-pub(crate) fn kubelet_is_healthy(layout: &Layout, node: Node) -> Result<bool, NamespaceError> {
+/// Returns whether a node's kubelet reports itself healthy.
+pub(crate) fn kubelet_is_healthy(layout: &LabLayout, node: LabNode) -> Result<bool, NamespaceError> {
     use std::io::{Read, Write};
-    let ask = || -> std::io::Result<bool> {
-        let mut stream = std::net::TcpStream::connect_timeout(&KUBELET.into(), ANSWER)?;
-        stream.set_read_timeout(Some(ANSWER))?;
+    let request_healthz = || -> std::io::Result<bool> {
+        let mut stream = std::net::TcpStream::connect_timeout(&KUBELET_HEALTHZ.into(), REQUEST_TIMEOUT)?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
         stream.write_all(b"GET /healthz HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-        let mut answer = [0; 12];
-        stream.read_exact(&mut answer)?;
-        Ok(answer.ends_with(b" 200"))
+        let mut response = [0; 12];
+        stream.read_exact(&mut response)?;
+        Ok(response.ends_with(b" 200"))
     };
-    namespace::inside(&layout.namespace(Place::Node(node)), || ask().unwrap_or(false))
+    namespace::run_inside(&layout.namespace(LabNamespace::Node(node)), || request_healthz().unwrap_or(false))
 }
 
-/// What `/readyz` answers at each address, asked at once as an administrator from the ops host: a status, or why none.
-pub(crate) fn readiness(layout: &Layout, addresses: &[SocketAddr]) -> Result<Vec<Result<u16, String>>, ReadyError> {
-    let client = client(layout)?;
-    let asking = || {
-        in_runtime(async {
-            let asked: Vec<_> = addresses
+/// Requests `/readyz` at all addresses concurrently, as an administrator from the ops host. Returns each status or
+/// error.
+pub(crate) fn readyz_statuses(
+    layout: &LabLayout,
+    addresses: &[SocketAddr],
+) -> Result<Vec<Result<u16, String>>, LabReadyError> {
+    let client = admin_client(layout)?;
+    let probe_all = || {
+        block_on(async {
+            let tasks: Vec<_> = addresses
                 .iter()
                 .map(|address| {
                     let (client, address) = (client.clone(), *address);
-                    tokio::spawn(async move { client.ask(address, (Method::GET, "/readyz", Vec::new()), ANSWER).await })
+                    tokio::spawn(async move {
+                        client.send(address, (Method::GET, "/readyz", Vec::new()), REQUEST_TIMEOUT).await
+                    })
                 })
                 .collect();
-            let mut answers = Vec::new();
-            for one in asked {
-                answers.push(match one.await {
-                    Ok(Ok(answer)) => Ok(answer.status),
+            let mut statuses = Vec::new();
+            for task in tasks {
+                statuses.push(match task.await {
+                    Ok(Ok(response)) => Ok(response.status),
                     Ok(Err(e)) => Err(e.to_string()),
                     Err(e) => Err(e.to_string()),
                 });
             }
-            answers
+            statuses
         })
     };
-    namespace::inside(&layout.namespace(Place::Ops), asking)?
+    namespace::run_inside(&layout.namespace(LabNamespace::Ops), probe_all)?
 }

@@ -1,54 +1,49 @@
-//! A way from this machine's loopback to a port of the ops host, for a browser.
+//! Relays a port from this machine's loopback to the ops host, for a browser.
 //!
-//! A socket keeps the namespace in which it was made: the listener is made here, then the process goes over, and what
-//! it connects is made there. It counts among the lab's processes, so a teardown ends it. Bounded: [`CONNECTIONS_MAX`].
+//! A socket stays in the namespace in which it was created. The listener is created first, then the process enters the
+//! ops host's namespace and connects from there. It is one of the lab's processes, so teardown stops it. Limited to
+//! [`MAX_CONNECTIONS`] connections.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::exec::{ExecError, Joined, join};
-use crate::layout::Place;
+use crate::exec::{ExecError, ExecTarget, join_target};
+use crate::layout::LabNamespace;
 
-/// More are turned away at once.
-const CONNECTIONS_MAX: usize = 128;
+/// Further connections are closed immediately.
+const MAX_CONNECTIONS: usize = 128;
 
-/// Why there is no relay.
+/// Why the relay could not start.
 #[derive(Debug, thiserror::Error)]
-pub enum RelayError {
-    /// The port is taken here.
+pub enum PortRelayError {
+    /// The local port is in use.
     #[error("cannot listen on 127.0.0.1:{port}; is it taken? another can be named")]
-    Listen {
-        /// The port.
-        port: u16,
-        /// The system's reason.
-        source: io::Error,
-    },
+    Listen { port: u16, source: io::Error },
     /// The ops host could not be entered.
     #[error(transparent)]
     Join(#[from] ExecError),
 }
 
-/// Relays `127.0.0.1:port` of this machine to the same port of the ops host until it is ended. For processes of one
-/// thread.
+/// Relays `127.0.0.1:port` to the same port on the ops host until it is killed. The process must be single-threaded.
 ///
 /// # Errors
-/// Before anything was relayed.
-pub fn relay(port: u16) -> Result<(), RelayError> {
+/// Startup failed.
+pub fn relay(port: u16) -> Result<(), PortRelayError> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let listener = TcpListener::bind(address).map_err(|source| RelayError::Listen { port, source })?;
-    join(Joined { place: Place::Ops, part: None, detach: false })?;
+    let listener = TcpListener::bind(address).map_err(|source| PortRelayError::Listen { port, source })?;
+    join_target(ExecTarget { location: LabNamespace::Ops, component: None, detach: false })?;
     let open = Arc::new(AtomicUsize::new(0));
-    for here in listener.incoming().flatten() {
-        if open.fetch_add(1, Ordering::Relaxed) >= CONNECTIONS_MAX {
+    for client in listener.incoming().flatten() {
+        if open.fetch_add(1, Ordering::Relaxed) >= MAX_CONNECTIONS {
             open.fetch_sub(1, Ordering::Relaxed);
             continue;
         }
         let open = Arc::clone(&open);
         std::thread::spawn(move || {
-            if let Ok(there) = TcpStream::connect(address) {
-                both(&here, &there);
+            if let Ok(upstream) = TcpStream::connect(address) {
+                copy_bidirectional(&client, &upstream);
             }
             open.fetch_sub(1, Ordering::Relaxed);
         });
@@ -56,16 +51,16 @@ pub fn relay(port: u16) -> Result<(), RelayError> {
     Ok(())
 }
 
-/// Copies both ways until both have ended.
-fn both(here: &TcpStream, there: &TcpStream) {
+/// Copies in both directions until both are closed.
+fn copy_bidirectional(client: &TcpStream, upstream: &TcpStream) {
     std::thread::scope(|scope| {
-        scope.spawn(|| one(here, there));
-        one(there, here);
+        scope.spawn(|| copy_one_way(client, upstream));
+        copy_one_way(upstream, client);
     });
 }
 
-fn one(mut from: &TcpStream, mut to: &TcpStream) {
-    // However it ends, the other side is told.
+fn copy_one_way(mut from: &TcpStream, mut to: &TcpStream) {
+    // Forward the shutdown, whether or not the copy failed.
     let _ = io::copy(&mut from, &mut to);
     let _ = to.shutdown(Shutdown::Write);
 }

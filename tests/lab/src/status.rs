@@ -1,100 +1,104 @@
-//! What a lab looks like at a moment: which parts run, what serves, what is broken.
+//! A lab's current status: which components run, what is ready, and which faults are active.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::fault::Fault;
-use crate::lab::{About, Lab, LabError};
-use crate::layout::{API_PORT, DEVICE, Node, Part, Place, VIP};
+use crate::fault::LabFault;
+use crate::lab::{Lab, LabError, LabMetadata};
+use crate::layout::{API_PORT, LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
 use crate::ready;
 use crate::system::namespace;
 use crate::system::process::run;
 
-/// A lab at a moment.
 #[derive(Clone, Debug, Serialize)]
-pub struct Status {
+pub struct LabStatus {
     /// Since when it is up, and what it runs.
-    pub about: Option<About>,
-    /// Each node.
-    pub nodes: Vec<NodeStatus>,
-    /// The nodes that carry the VIP; one, if all is well.
+    #[serde(rename = "about")]
+    pub info: Option<LabMetadata>,
+    pub nodes: Vec<LabNodeStatus>,
+    /// The nodes that hold the VIP. Exactly one in a healthy lab.
     pub vip_holders: Vec<String>,
-    /// What `/readyz` answers through the VIP: a status, or why there is none.
+    /// The result of `/readyz` through the VIP: a status code or an error.
     pub vip: String,
-    /// The faults that last.
+    /// The active faults.
     pub faults: Vec<String>,
 }
 
-/// A node at a moment.
 #[derive(Clone, Debug, Serialize)]
-pub struct NodeStatus {
-    /// Its name.
+pub struct LabNodeStatus {
     pub node: String,
-    /// Its address.
     pub address: String,
-    /// Which of its parts have a process; a frozen one has.
-    pub runs: BTreeMap<&'static str, bool>,
-    /// What its API server's `/readyz` answers: a status, or why there is none.
+    /// Whether each component has a process. A frozen one does.
+    #[serde(rename = "runs")]
+    pub running: BTreeMap<&'static str, bool>,
+    /// The result of its API server's `/readyz`: a status code or an error.
     pub readyz: String,
 }
 
-/// Looks at the lab.
-pub fn of(lab: &Lab) -> Result<Status, LabError> {
-    let mut addresses: Vec<_> = Node::ALL.map(Node::api).to_vec();
+pub fn collect(lab: &Lab) -> Result<LabStatus, LabError> {
+    let mut addresses: Vec<_> = LabNode::CONTROL_PLANES.map(LabNode::api_address).to_vec();
     addresses.push((VIP, API_PORT).into());
-    let answers = ready::readiness(lab.layout(), &addresses)?;
-    let mut answers = answers.into_iter().map(|answer| answer.map_or_else(|why| why, |status| status.to_string()));
-    let mut answer = || answers.next().unwrap_or_default();
+    let results = ready::readyz_statuses(lab.layout(), &addresses)?;
+    let mut results = results.into_iter().map(|result| result.map_or_else(|error| error, |status| status.to_string()));
+    let mut next_result = || results.next().unwrap_or_default();
     // Real Talos holds the VIP by itself.
-    let is_there = |part: &Part| *part != Part::Vip || !lab.layout().is_talos();
-    let status = |node: Node| NodeStatus {
+    let is_present = |component: &LabComponent| *component != LabComponent::Vip || !lab.layout().is_talos();
+    let node_status = |node: LabNode| LabNodeStatus {
         node: node.to_string(),
         address: node.address().to_string(),
-        runs: node.parts().iter().copied().filter(is_there).map(|part| (part.name(), lab.runs(node, part))).collect(),
-        readyz: if node.is_worker() { "-".to_owned() } else { answer() },
+        running: node
+            .components()
+            .iter()
+            .copied()
+            .filter(is_present)
+            .map(|component| (component.name(), lab.is_running(node, component)))
+            .collect(),
+        readyz: if node.is_worker() { "-".to_owned() } else { next_result() },
     };
-    let nodes = lab.layout().nodes().map(status).collect();
+    let nodes = lab.layout().nodes().map(node_status).collect();
     let mut holders = Vec::new();
-    for node in Node::ALL {
+    for node in LabNode::CONTROL_PLANES {
         if holds_vip(lab, node)? {
             holders.push(node.to_string());
         }
     }
-    Ok(Status {
-        about: lab.about(),
+    Ok(LabStatus {
+        info: lab.metadata(),
         nodes,
         vip_holders: holders,
-        vip: answer(),
-        faults: lab.faults()?.iter().map(Fault::to_string).collect(),
+        vip: next_result(),
+        faults: lab.faults()?.iter().map(LabFault::to_string).collect(),
     })
 }
 
-/// Whether a node carries the VIP.
-pub(crate) fn holds_vip(lab: &Lab, node: Node) -> Result<bool, LabError> {
-    let place = lab.layout().namespace(Place::Node(node));
-    let shown = namespace::inside(&place, || run("ip", &["-o", "address", "show", "dev", DEVICE]));
-    let shown = shown.map_err(crate::system::network::NetworkError::from)??;
-    Ok(shown.contains(&format!(" {VIP}/")))
+/// Returns whether a node holds the VIP.
+pub(crate) fn holds_vip(lab: &Lab, node: LabNode) -> Result<bool, LabError> {
+    let netns = lab.layout().namespace(LabNamespace::Node(node));
+    let output = namespace::run_inside(&netns, || run("ip", &["-o", "address", "show", "dev", NETWORK_DEVICE]));
+    let output = output.map_err(crate::system::network::LabNetworkError::from)??;
+    Ok(output.contains(&format!(" {VIP}/")))
 }
 
-impl Status {
-    /// As a table for people.
-    pub fn table(&self) -> String {
+impl LabStatus {
+    /// Renders the status as a table.
+    pub fn render_table(&self) -> String {
         let mut text = String::new();
-        if let Some(about) = &self.about {
-            let programs: Vec<String> = about.programs.iter().map(|p| format!("{} {}", p.name, p.version)).collect();
-            text.push_str(&format!("cgroup {}; {}\n\n", about.cgroups, programs.join(", ")));
+        if let Some(info) = &self.info {
+            let binaries: Vec<String> =
+                info.programs.iter().map(|binary| format!("{} {}", binary.name, binary.version)).collect();
+            text.push_str(&format!("cgroup {}; {}\n\n", info.cgroups, binaries.join(", ")));
         }
         text.push_str("node    address    not running                readyz\n");
         for node in &self.nodes {
-            let gone: Vec<&str> = node.runs.iter().filter(|(_, runs)| !**runs).map(|(part, _)| *part).collect();
-            let gone = if gone.is_empty() { "-".to_owned() } else { gone.join(", ") };
-            text.push_str(&format!("{:<7} {:<10} {gone:<26} {}\n", node.node, node.address, node.readyz));
+            let stopped: Vec<&str> =
+                node.running.iter().filter(|(_, running)| !**running).map(|(component, _)| *component).collect();
+            let stopped = if stopped.is_empty() { "-".to_owned() } else { stopped.join(", ") };
+            text.push_str(&format!("{:<7} {:<10} {stopped:<26} {}\n", node.node, node.address, node.readyz));
         }
-        let held = if self.vip_holders.is_empty() { "nobody".to_owned() } else { self.vip_holders.join(" and ") };
+        let holders = if self.vip_holders.is_empty() { "nobody".to_owned() } else { self.vip_holders.join(" and ") };
         let faults = if self.faults.is_empty() { "none".to_owned() } else { self.faults.join(", ") };
-        text.push_str(&format!("\nvip {VIP} on {held}: readyz {}\nfaults: {faults}\n", self.vip));
+        text.push_str(&format!("\nvip {VIP} on {holders}: readyz {}\nfaults: {faults}\n", self.vip));
         text
     }
 }

@@ -1,9 +1,9 @@
-//! Traffic as `kubectl` and controllers make it, over one way to an API server: watches, and lists of many objects and
-//! of large ones, over connections that are held.
+//! Generates traffic like that of `kubectl` and controllers over one route to an API server: watches, and lists of many
+//! objects and of large ones, on persistent connections.
 //!
-//! A [`Stock`] is what is asked for: objects made for it, and taken away with it. A [`Crowd`] holds [`CONNECTIONS`]
-//! connections to one address, half of them watches. Every answer is compared with what the first one said, every watch
-//! is to tell of every [`Stock::ring`]. Left out: HTTP/2, which whoever forwards bytes does not see; judging speed.
+//! A [`TrafficFixture`] creates and deletes the objects. A [`ClientPool`] holds [`CONNECTIONS`] connections to one
+//! address, half of them watches. Every list response is compared with the first one, and every watch must report every
+//! [`TrafficFixture::mark`]. Does not cover HTTP/2, which a TCP proxy does not see, and does not judge speed.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -14,123 +14,116 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::https::{Held, HttpsClient, HttpsError};
-use crate::layout::Layout;
+use crate::https::{LabHttpsClient, LabHttpsError, PersistentConnection};
+use crate::layout::LabLayout;
 
-/// How many connections a crowd holds.
-pub const CONNECTIONS: usize = 2 * HALF;
-/// So many of them watch; as many list.
-const HALF: usize = 100;
-/// The many objects, below the 500 that `kubectl` takes at once, and the bytes of text in each.
-const MANY: (usize, usize) = (400, 100);
-/// The large objects; etcd takes 1.5 MB at most.
-const LARGE: (usize, usize) = (16, 128 << 10);
-/// The most bytes of a list: the large ones have 2.1 MB.
-const LIST_BYTES_MAX: usize = 16 << 20;
-/// For one object to be made, and for all to be taken away.
-const CHANGE_DEADLINE: Duration = Duration::from_secs(30);
-/// For an event to come to all who watch, on a busy machine.
-const HEARD_DEADLINE: Duration = Duration::from_secs(60);
-/// Where the objects are.
-const OBJECTS: &str = "/api/v1/namespaces/default/configmaps";
-/// What both lists ask for: `kubectl` says how many it takes at once.
-const LISTS: [&str; 2] = [
+/// Number of connections that a [`ClientPool`] holds.
+pub const CONNECTIONS: usize = 2 * WATCH_COUNT;
+/// Number of watch connections, and also of list connections.
+const WATCH_COUNT: usize = 100;
+/// Count and text size of the small objects. The count is below `kubectl`'s page size of 500.
+const SMALL_OBJECTS: (usize, usize) = (400, 100);
+/// Count and text size of the large objects. etcd accepts at most 1.5 MB.
+const LARGE_OBJECTS: (usize, usize) = (16, 128 << 10);
+/// Size limit for a list response. The large objects total 2.1 MB.
+const MAX_LIST_BYTES: usize = 16 << 20;
+/// Timeout for creating one object, or deleting all of them.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for an event to reach all watches, on a busy machine.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
+const CONFIGMAPS_PATH: &str = "/api/v1/namespaces/default/configmaps";
+/// The two list requests, with `kubectl`'s page size.
+const LIST_PATHS: [&str; 2] = [
     "/api/v1/namespaces/default/configmaps?labelSelector=traffic%3Dmany&limit=500",
     "/api/v1/namespaces/default/configmaps?labelSelector=traffic%3Dlarge&limit=500",
 ];
-const WATCH: &str = "/api/v1/namespaces/default/configmaps?watch=true&labelSelector=traffic%3Dbell";
-/// How an event names the object that is made by a ring.
-const BELL: &[u8] = b"\"name\":\"traffic-bell-";
+const WATCH_PATH: &str = "/api/v1/namespaces/default/configmaps?watch=true&labelSelector=traffic%3Dbell";
+/// The start of a marker object's name in a watch event.
+const MARKER_PREFIX: &[u8] = b"\"name\":\"traffic-bell-";
 
-/// Why there is no traffic.
+/// The reason why generating traffic failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TrafficError {
-    /// Nobody was to be asked.
     #[error(transparent)]
-    Https(#[from] HttpsError),
-    /// An object was refused.
-    #[error("{address} answers {status} to {what}")]
+    Https(#[from] LabHttpsError),
+    /// The API server rejected a request.
+    #[error("{address} answers {status} to {request}")]
     Refused {
-        /// Who was asked.
         address: SocketAddr,
-        /// The HTTP status.
         status: u16,
-        /// What was asked.
-        what: String,
+        /// The method and path.
+        request: String,
     },
-    /// A list holds no items.
-    #[error("{address} answers no list to {what}")]
-    NoList {
-        /// Who was asked.
+    /// A list response has no items.
+    #[error("{address} answers no list to {request}")]
+    NoList { address: SocketAddr, request: &'static str },
+    /// Some watches did not report a change.
+    #[error("{reported} of {WATCH_COUNT} watches through {address} told of change {marker} within {} s, {broken} broke", EVENT_TIMEOUT.as_secs())]
+    MissedEvent {
         address: SocketAddr,
-        /// What was asked.
-        what: &'static str,
-    },
-    /// Watches did not tell of a change.
-    #[error("{heard} of {HALF} watches through {address} told of change {ring} within {} s, {broken} broke", HEARD_DEADLINE.as_secs())]
-    Unheard {
-        /// Where they lead.
-        address: SocketAddr,
-        /// The change.
-        ring: usize,
-        /// How many told of it.
-        heard: usize,
-        /// How many broke.
+        /// The marker's number.
+        marker: usize,
+        /// Number of watches that reported it.
+        reported: usize,
+        /// Number of watches that ended.
         broken: usize,
     },
 }
 
-/// The objects that are asked for, and what a right answer is.
-pub struct Stock {
-    client: HttpsClient,
+/// The ConfigMaps that the traffic requests, and the expected responses.
+pub struct TrafficFixture {
+    client: LabHttpsClient,
     address: SocketAddr,
-    /// What the first answers held, in the order of [`LISTS`].
+    /// The items of the first responses, in the order of [`LIST_PATHS`].
     items: [Bytes; 2],
 }
 
-impl Stock {
-    /// Makes the objects through the API server at `address`, after taking away what an earlier one left. To be called
-    /// on the ops host, as all of this.
+impl TrafficFixture {
+    /// Creates the objects through the API server at `address`, after deleting any leftovers. Like everything in this
+    /// module, it must run on the ops host.
     ///
     /// # Errors
-    /// Whatever keeps it from being whole.
-    pub async fn lay_in(layout: &Layout, address: SocketAddr) -> Result<Self, TrafficError> {
-        let client =
-            HttpsClient::new(&layout.certificate("kubernetes-ca"), &layout.certificate("admin"), &layout.key("admin"))?;
-        let mut stock = Self { client, address, items: [Bytes::new(), Bytes::new()] };
-        stock.sweep().await?;
-        for (kind, (count, bytes)) in [("many", MANY), ("large", LARGE)] {
+    /// Any request that fails.
+    pub async fn create(layout: &LabLayout, address: SocketAddr) -> Result<Self, TrafficError> {
+        let client = LabHttpsClient::new(
+            &layout.certificate("kubernetes-ca"),
+            &layout.certificate("admin"),
+            &layout.key("admin"),
+        )?;
+        let mut fixture = Self { client, address, items: [Bytes::new(), Bytes::new()] };
+        fixture.delete_all().await?;
+        for (kind, (count, bytes)) in [("many", SMALL_OBJECTS), ("large", LARGE_OBJECTS)] {
             for number in 0..count {
-                stock.make(kind, number, bytes).await?;
+                fixture.create_object(kind, number, bytes).await?;
             }
         }
-        stock.make("bell", 0, 0).await?;
-        let mut held = stock.client.hold(address).await?;
-        for (place, what) in LISTS.into_iter().enumerate() {
-            let answer = held.read(what, LIST_BYTES_MAX).await?;
-            stock.items[place] = items(&answer.body).ok_or(TrafficError::NoList { address, what })?;
+        fixture.create_object("bell", 0, 0).await?;
+        let mut connection = fixture.client.connect_persistent(address).await?;
+        for (index, request) in LIST_PATHS.into_iter().enumerate() {
+            let response = connection.get(request, MAX_LIST_BYTES).await?;
+            fixture.items[index] = list_items(&response.body).ok_or(TrafficError::NoList { address, request })?;
         }
-        Ok(stock)
+        Ok(fixture)
     }
 
-    /// Makes one more object, which every watch is to tell of. The caller counts, from 1 on.
+    /// Creates a marker object, which every watch must report. The caller numbers the markers from 1.
     ///
     /// # Errors
-    /// Why it could not be made.
-    pub async fn ring(&self, ring: usize) -> Result<(), TrafficError> {
-        self.make("bell", ring, 0).await
+    /// The object could not be created.
+    pub async fn mark(&self, mark: usize) -> Result<(), TrafficError> {
+        self.create_object("bell", mark, 0).await
     }
 
-    /// Takes every object away, the bell's too.
+    /// Deletes all objects, including the markers.
     ///
     /// # Errors
-    /// Why some may be left.
-    pub async fn sweep(&self) -> Result<(), TrafficError> {
-        let all = format!("{OBJECTS}?labelSelector=traffic");
-        self.change(Method::DELETE, &all, Vec::new()).await
+    /// Some objects may be left.
+    pub async fn delete_all(&self) -> Result<(), TrafficError> {
+        let path = format!("{CONFIGMAPS_PATH}?labelSelector=traffic");
+        self.write(Method::DELETE, &path, Vec::new()).await
     }
 
-    async fn make(&self, kind: &str, number: usize, bytes: usize) -> Result<(), TrafficError> {
+    async fn create_object(&self, kind: &str, number: usize, bytes: usize) -> Result<(), TrafficError> {
         let text: String = (b'a'..=b'z').cycle().take(bytes).map(char::from).collect();
         let object = json!({
             "apiVersion": "v1",
@@ -138,151 +131,156 @@ impl Stock {
             "metadata": { "name": format!("traffic-{kind}-{number}"), "labels": { "traffic": kind } },
             "data": { "text": text },
         });
-        self.change(Method::POST, OBJECTS, object.to_string().into_bytes()).await
+        self.write(Method::POST, CONFIGMAPS_PATH, object.to_string().into_bytes()).await
     }
 
-    async fn change(&self, method: Method, path: &str, body: Vec<u8>) -> Result<(), TrafficError> {
-        let what = format!("{method} {path}");
-        let asked = self.client.ask_for(self.address, (method, path, body), LIST_BYTES_MAX, CHANGE_DEADLINE).await?;
-        match asked.status {
+    async fn write(&self, method: Method, path: &str, body: Vec<u8>) -> Result<(), TrafficError> {
+        let request = format!("{method} {path}");
+        let response =
+            self.client.send_limited(self.address, (method, path, body), MAX_LIST_BYTES, WRITE_TIMEOUT).await?;
+        match response.status {
             200 | 201 => Ok(()),
-            status => Err(TrafficError::Refused { address: self.address, status, what }),
+            status => Err(TrafficError::Refused { address: self.address, status, request }),
         }
     }
 }
 
-/// What the watches of a crowd told.
+/// What the watches of a [`ClientPool`] have reported.
 #[derive(Clone, Debug, Default)]
-struct Heard {
-    /// Each one's newest ring.
-    rings: Vec<Option<usize>>,
-    /// How many ended.
+struct WatchProgress {
+    /// The latest marker of each watch.
+    markers: Vec<Option<usize>>,
+    /// Number of watches that ended.
     broken: usize,
 }
 
-/// Connections that are held to one address.
-pub struct Crowd {
+/// Persistent list and watch connections to one address.
+pub struct ClientPool {
     address: SocketAddr,
-    listing: Vec<Held>,
-    heard: watch::Receiver<Heard>,
-    _watching: JoinSet<()>,
+    list_connections: Vec<PersistentConnection>,
+    progress: watch::Receiver<WatchProgress>,
+    _watch_tasks: JoinSet<()>,
 }
 
-/// One pass of a crowd: both lists over each of its listing connections, all at once.
+/// The result of one round: both lists on each list connection, concurrently.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Passed {
-    /// Whole answers.
-    pub answers: usize,
-    /// Those that were not status 200 with the right items.
+pub struct ListStats {
+    /// Number of complete responses.
+    pub responses: usize,
+    /// Number of responses that were not status 200 with the expected items.
     pub wrong: usize,
     /// Bytes of the bodies.
     pub bytes: u64,
-    /// From the first question to the last answer.
-    pub took: Duration,
+    /// From the first request to the last response.
+    pub elapsed: Duration,
 }
 
-impl Crowd {
-    /// Connects, and begins to watch; returns when every watch tells what there is.
+impl ClientPool {
+    /// Connects and starts the watches. Returns once every watch has reported the initial state.
     ///
     /// # Errors
-    /// The first connection that is refused, or a watch that tells nothing.
-    pub async fn connect(stock: &Stock, address: SocketAddr) -> Result<Self, TrafficError> {
-        let none = Heard { rings: vec![None; HALF], broken: 0 };
-        let (tell, heard) = watch::channel(none);
-        let mut watching = JoinSet::new();
-        let mut listing = Vec::new();
-        for place in 0..HALF {
-            listing.push(stock.client.hold(address).await?);
-            let (mut held, tell) = (stock.client.hold(address).await?, tell.clone());
-            watching.spawn(async move {
+    /// A connection is refused, or a watch reports nothing.
+    pub async fn connect(fixture: &TrafficFixture, address: SocketAddr) -> Result<Self, TrafficError> {
+        let initial = WatchProgress { markers: vec![None; WATCH_COUNT], broken: 0 };
+        let (progress_tx, progress) = watch::channel(initial);
+        let mut watch_tasks = JoinSet::new();
+        let mut list_connections = Vec::new();
+        for index in 0..WATCH_COUNT {
+            list_connections.push(fixture.client.connect_persistent(address).await?);
+            let (mut connection, progress_tx) =
+                (fixture.client.connect_persistent(address).await?, progress_tx.clone());
+            watch_tasks.spawn(async move {
                 let mut line = Vec::new();
-                let listen = |bytes: &[u8]| {
-                    for ring in rings(&mut line, bytes) {
-                        tell.send_modify(|heard| heard.rings[place] = Some(ring));
+                let on_data = |bytes: &[u8]| {
+                    for marker in parse_markers(&mut line, bytes) {
+                        progress_tx.send_modify(|progress| progress.markers[index] = Some(marker));
                     }
                 };
-                let _ = held.follow(WATCH, listen).await;
-                tell.send_modify(|heard| heard.broken += 1);
+                let _ = connection.stream(WATCH_PATH, on_data).await;
+                progress_tx.send_modify(|progress| progress.broken += 1);
             });
         }
-        let crowd = Self { address, listing, heard, _watching: watching };
-        crowd.hear(0).await?;
-        Ok(crowd)
+        let pool = Self { address, list_connections, progress, _watch_tasks: watch_tasks };
+        pool.wait_for_marker(0).await?;
+        Ok(pool)
     }
 
-    /// Waits until every watch has told of a ring.
+    /// Waits until every watch has reported marker `marker`.
     ///
     /// # Errors
-    /// How many have not, after a minute.
-    pub async fn hear(&self, ring: usize) -> Result<(), TrafficError> {
-        let told = |one: &&Option<usize>| one.is_some_and(|heard| heard >= ring);
-        let mut heard = self.heard.clone();
-        let all = heard.wait_for(|heard| heard.rings.iter().filter(told).count() == HALF);
-        if tokio::time::timeout(HEARD_DEADLINE, all).await.is_ok_and(|all| all.is_ok()) {
+    /// Some watches have not reported it after a minute.
+    pub async fn wait_for_marker(&self, marker: usize) -> Result<(), TrafficError> {
+        let has_reported = |latest: &&Option<usize>| latest.is_some_and(|number| number >= marker);
+        let mut progress = self.progress.clone();
+        let wait = progress.wait_for(|progress| progress.markers.iter().filter(has_reported).count() == WATCH_COUNT);
+        if tokio::time::timeout(EVENT_TIMEOUT, wait).await.is_ok_and(|wait| wait.is_ok()) {
             return Ok(());
         }
-        let now = self.heard.borrow();
-        let heard = now.rings.iter().filter(told).count();
-        Err(TrafficError::Unheard { address: self.address, ring, heard, broken: now.broken })
+        let now = self.progress.borrow();
+        let reported = now.markers.iter().filter(has_reported).count();
+        Err(TrafficError::MissedEvent { address: self.address, marker, reported, broken: now.broken })
     }
 
     /// How many watches have ended.
-    pub fn broken(&self) -> usize {
-        self.heard.borrow().broken
+    pub fn broken_watches(&self) -> usize {
+        self.progress.borrow().broken
     }
 
-    /// Has every listing connection ask for both lists, all at once.
+    /// Requests both lists on every list connection, concurrently.
     ///
     /// # Errors
     /// The first connection that broke.
-    pub async fn list(&mut self, stock: &Stock) -> Result<Passed, TrafficError> {
-        let began = Instant::now();
-        let mut asking = JoinSet::new();
-        for (number, mut held) in std::mem::take(&mut self.listing).into_iter().enumerate() {
-            let right = stock.items.clone();
-            asking.spawn(async move {
+    pub async fn list(&mut self, fixture: &TrafficFixture) -> Result<ListStats, TrafficError> {
+        let start = Instant::now();
+        let mut requests = JoinSet::new();
+        for (number, mut connection) in std::mem::take(&mut self.list_connections).into_iter().enumerate() {
+            let expected = fixture.items.clone();
+            requests.spawn(async move {
                 let (mut wrong, mut bytes) = (0, 0);
                 // Half begin with the one list, half with the other.
-                for place in [number % 2, (number + 1) % 2] {
-                    let answer = held.read(LISTS[place], LIST_BYTES_MAX).await?;
-                    bytes += answer.body.len() as u64;
-                    wrong += usize::from(answer.status != 200 || items(&answer.body).as_ref() != Some(&right[place]));
+                for index in [number % 2, (number + 1) % 2] {
+                    let response = connection.get(LIST_PATHS[index], MAX_LIST_BYTES).await?;
+                    bytes += response.body.len() as u64;
+                    wrong += usize::from(
+                        response.status != 200 || list_items(&response.body).as_ref() != Some(&expected[index]),
+                    );
                 }
-                Ok::<_, HttpsError>((held, wrong, bytes))
+                Ok::<_, LabHttpsError>((connection, wrong, bytes))
             });
         }
-        let mut passed = Passed { answers: 0, wrong: 0, bytes: 0, took: Duration::ZERO };
-        for asked in asking.join_all().await {
-            let (held, wrong, bytes) = asked?;
-            self.listing.push(held);
-            passed.answers += LISTS.len();
-            passed.wrong += wrong;
-            passed.bytes += bytes;
+        let mut stats = ListStats { responses: 0, wrong: 0, bytes: 0, elapsed: Duration::ZERO };
+        for result in requests.join_all().await {
+            let (connection, wrong, bytes) = result?;
+            self.list_connections.push(connection);
+            stats.responses += LIST_PATHS.len();
+            stats.wrong += wrong;
+            stats.bytes += bytes;
         }
-        passed.took = began.elapsed();
-        Ok(passed)
+        stats.elapsed = start.elapsed();
+        Ok(stats)
     }
 }
 
-/// The items of a list, without its head: that tells at which revision it was read.
-fn items(body: &Bytes) -> Option<Bytes> {
+/// Returns the items of a list, without the metadata, which contains the resource version.
+fn list_items(body: &Bytes) -> Option<Bytes> {
     const ITEMS: &[u8] = b"\"items\":[";
-    let at = body.windows(ITEMS.len()).position(|window| window == ITEMS)?;
-    Some(body.slice(at..))
+    let offset = body.windows(ITEMS.len()).position(|window| window == ITEMS)?;
+    Some(body.slice(offset..))
 }
 
-/// The rings that whole lines of a watch tell of; what is left of a line waits in `line`.
-fn rings(line: &mut Vec<u8>, bytes: &[u8]) -> Vec<usize> {
+/// Returns the markers in the complete lines of a watch stream. An incomplete line stays in `line`.
+fn parse_markers(line: &mut Vec<u8>, bytes: &[u8]) -> Vec<usize> {
     line.extend_from_slice(bytes);
     let Some(end) = line.iter().rposition(|byte| *byte == b'\n') else { return Vec::new() };
     let rest = line.split_off(end + 1);
-    let whole = std::mem::replace(line, rest);
-    let ring = |event: &[u8]| {
-        let at = event.windows(BELL.len()).position(|window| window == BELL)? + BELL.len();
-        let digits = event.get(at..)?.split(|byte| *byte == b'"').next()?;
+    let complete = std::mem::replace(line, rest);
+    let parse_marker = |event: &[u8]| {
+        let offset =
+            event.windows(MARKER_PREFIX.len()).position(|window| window == MARKER_PREFIX)? + MARKER_PREFIX.len();
+        let digits = event.get(offset..)?.split(|byte| *byte == b'"').next()?;
         std::str::from_utf8(digits).ok()?.parse().ok()
     };
-    whole.split(|byte| *byte == b'\n').filter_map(ring).collect()
+    complete.split(|byte| *byte == b'\n').filter_map(parse_marker).collect()
 }
 
 #[cfg(test)]
@@ -290,19 +288,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ring_is_read_from_a_whole_line_alone() {
+    fn markers_are_parsed_only_from_complete_lines() {
         let mut line = Vec::new();
-        assert_eq!(rings(&mut line, br#"{"object":{"metadata":{"name":"traffic-bell-1"#), [0; 0]);
-        assert_eq!(rings(&mut line, b"2\"}}}\n{\"type\":\"BOOKMARK\"}\n{\"obj"), [12]);
+        assert_eq!(parse_markers(&mut line, br#"{"object":{"metadata":{"name":"traffic-bell-1"#), [0; 0]);
+        assert_eq!(parse_markers(&mut line, b"2\"}}}\n{\"type\":\"BOOKMARK\"}\n{\"obj"), [12]);
         assert_eq!(line, b"{\"obj");
-        assert_eq!(rings(&mut line, b"ect\":{\"name\":\"traffic-bell-13\"}}\n"), [13]);
+        assert_eq!(parse_markers(&mut line, b"ect\":{\"name\":\"traffic-bell-13\"}}\n"), [13]);
         assert!(line.is_empty());
     }
 
     #[test]
-    fn a_lists_head_does_not_count() {
+    fn list_metadata_is_ignored() {
         let body = Bytes::from_static(br#"{"metadata":{"resourceVersion":"7"},"items":[{"a":1}]}"#);
-        assert_eq!(items(&body), Some(Bytes::from_static(br#""items":[{"a":1}]}"#)));
-        assert_eq!(items(&Bytes::from_static(br#"{"kind":"Status"}"#)), None);
+        assert_eq!(list_items(&body), Some(Bytes::from_static(br#""items":[{"a":1}]}"#)));
+        assert_eq!(list_items(&Bytes::from_static(br#"{"kind":"Status"}"#)), None);
     }
 }

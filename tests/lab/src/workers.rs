@@ -1,81 +1,82 @@
-//! What a lab with workers has besides: their start, a node controller that may mark nodes, and memory limits.
+//! Support for a lab with workers: starting them, RBAC for the node controller, and memory limits.
 
 use std::time::Instant;
 
 use serde_json::json;
 
-use crate::api::{Api, ApiError};
-use crate::lab::{LOOK_AGAIN, Lab, LabError, WHOLE_DEADLINE};
-use crate::layout::{Layout, Node, cgroup};
-use crate::programs::Program;
+use crate::api::{KubeApiClient, KubeApiError};
+use crate::binaries::ProvidedBinary;
+use crate::lab::{Lab, LabError, POLL_INTERVAL, STARTUP_TIMEOUT};
+use crate::layout::{LabLayout, LabNode, node_cgroup};
 use crate::proxmox;
-use crate::system::process::on_path;
+use crate::system::process::find_in_path;
 use crate::system::throttle;
 
-/// How often a kubelet renews its lease and looks at its node's status, in seconds. Kubernetes's own is 10.
-pub(crate) const REPORTS_EVERY_S: u64 = 2;
-/// After how many seconds without a report the node controller marks a node NotReady. Kubernetes's own is 50.
-pub(crate) const GRACE_S: u64 = 10;
+/// How often a kubelet renews its lease and checks its node's status, in seconds. The Kubernetes default is 10.
+pub(crate) const NODE_HEARTBEAT_INTERVAL_S: u64 = 2;
+/// Seconds without a heartbeat until the node controller marks a node NotReady. The Kubernetes default is 50.
+pub(crate) const NODE_GRACE_PERIOD_S: u64 = 10;
 
-const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+const RBAC_API: &str = "/apis/rbac.authorization.k8s.io/v1";
 
-/// Brings the programs into the page cache before a node starts one. All nodes share these pages, and the kernel counts
-/// them for the first reader. A node with a memory limit would evict them for everybody.
-pub(crate) fn read_programs(programs: &[Program]) {
-    let of_system = ["containerd", "containerd-shim-runc-v2", "runc"].into_iter().filter_map(on_path);
-    for path in programs.iter().map(|program| program.path.clone()).chain(of_system) {
-        // A program that cannot be read fails at its start, with a better message.
+/// Loads the binaries into the page cache before a node starts one. All nodes share these pages, and the kernel charges
+/// them to the first reader. A node with a memory limit would evict them for everybody.
+pub(crate) fn preload_binaries(programs: &[ProvidedBinary]) {
+    let system_binaries = ["containerd", "containerd-shim-runc-v2", "runc"].into_iter().filter_map(find_in_path);
+    for path in programs.iter().map(|program| program.path.clone()).chain(system_binaries) {
+        // An unreadable binary fails later, at its start, with a better message.
         let _ = std::fs::File::open(path).and_then(|mut file| std::io::copy(&mut file, &mut std::io::sink()));
     }
 }
 
 /// Starts the workers of a lab whose control planes serve, and waits until every node is Ready.
-pub(crate) fn raise(lab: &Lab) -> Result<(), LabError> {
-    let api = Api::at(lab.layout(), Node::Cp1.api())?;
-    grant(&api)?;
-    for worker in Node::WORKERS {
-        lab.settle(worker)?;
+pub(crate) fn start_workers(lab: &Lab) -> Result<(), LabError> {
+    let api = KubeApiClient::new(lab.layout(), LabNode::Cp1.api_address())?;
+    grant_node_access(&api)?;
+    for worker in LabNode::WORKERS {
+        lab.backdate_boot(worker)?;
         lab.boot(worker)?;
     }
-    let began = Instant::now();
-    while !api.nodes().is_ok_and(|nodes| Node::every().all(|node| nodes.get(node.name()) == Some(&true))) {
-        if began.elapsed() > WHOLE_DEADLINE {
-            return Err(LabError::NodesNotReady(lab.layout().run().to_owned()));
+    let started = Instant::now();
+    while !api.node_readiness().is_ok_and(|nodes| LabNode::all().all(|node| nodes.get(node.name()) == Some(&true))) {
+        if started.elapsed() > STARTUP_TIMEOUT {
+            return Err(LabError::NodesNotReady(lab.layout().run_dir().to_owned()));
         }
-        std::thread::sleep(5 * LOOK_AGAIN);
+        std::thread::sleep(5 * POLL_INTERVAL);
     }
     Ok(())
 }
 
 /// Lets the node controller change nodes, and defib read them. The lab's controller manager uses no service accounts.
-fn grant(api: &Api) -> Result<(), ApiError> {
+fn grant_node_access(api: &KubeApiClient) -> Result<(), KubeApiError> {
     let rule = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list"] });
-    api.create(&format!("{RBAC}/clusterroles"), &json!({ "metadata": { "name": "defib" }, "rules": [rule] }))?;
+    api.create(&format!("{RBAC_API}/clusterroles"), &json!({ "metadata": { "name": "defib" }, "rules": [rule] }))?;
     for (user, role) in [("system:kube-controller-manager", "system:controller:node-controller"), ("defib", "defib")] {
         let binding = json!({
             "metadata": { "name": format!("lab:{user}") },
             "roleRef": { "kind": "ClusterRole", "name": role },
             "subjects": [{ "kind": "User", "name": user }],
         });
-        api.create(&format!("{RBAC}/clusterrolebindings"), &binding)?;
+        api.create(&format!("{RBAC_API}/clusterrolebindings"), &binding)?;
     }
     Ok(())
 }
 
-/// Whether a node's controller manager has become the leader. Its lease does not say: all nodes share one host name.
-pub(crate) fn has_led(layout: &Layout, node: Node) -> bool {
-    let entries = |folder: std::path::PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten();
+/// Whether a node's controller manager has been the leader. The lease does not show it, because all nodes share one
+/// host name.
+pub(crate) fn has_been_leader(layout: &LabLayout, node: LabNode) -> bool {
+    let entries = |dir: std::path::PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
     let pods = entries(layout.node(node).join("pods"));
     let mut logs = pods.flat_map(|pod| entries(pod.path().join("kube-controller-manager")));
     logs.any(|log| std::fs::read_to_string(log.path()).is_ok_and(|text| text.contains("uccessfully acquired lease")))
 }
 
 impl Lab {
-    /// Gives a running machine so much memory. The kernel enforces it, and Talos and the Proxmox report it.
-    pub(crate) fn give_memory(&self, node: Node, mib: u64) -> Result<(), LabError> {
-        throttle::memory(self.cgroups(), &cgroup(node, None), mib << 20)?;
-        proxmox::change(self, |estate| {
-            if let Some(guest) = estate.guests.get_mut(&node.vm()) {
+    /// Sets a running machine's memory limit. The kernel enforces it, and the simulated Talos and Proxmox report it.
+    pub(crate) fn set_memory_limit(&self, node: LabNode, mib: u64) -> Result<(), LabError> {
+        throttle::set_memory_limit(self.cgroups(), &node_cgroup(node, None), mib << 20)?;
+        proxmox::change(self, |inventory| {
+            if let Some(guest) = inventory.guests.get_mut(&node.vm_id()) {
                 guest.config.insert("memory".to_owned(), mib.to_string().into());
             }
         })

@@ -1,8 +1,8 @@
-//! Clients of Proxmox VE that nobody here wrote judge the lab's: proxmoxer, prometheus-pve-exporter and go-proxmox,
-//! each as it was published.
+//! Verifies the lab's simulated Proxmox VE with unmodified third-party clients: proxmoxer, prometheus-pve-exporter and
+//! go-proxmox.
 //!
-//! The lab's Proxmox runs alone here, without root, and its guests are a model. `tests/e2e/proxmox.rs` has it over real
-//! ones.
+//! The simulated Proxmox runs standalone here, without root, and with simulated guests. `tests/e2e/proxmox.rs` tests it
+//! with real ones.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stderr, reason = "the clients take a while to be fetched, and a person waits")]
@@ -15,118 +15,119 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use defib_lab::proxmox::{EstateFile, HostFault};
-use defib_lab::{Node, Program, provide_proxmox_judges};
+use defib_lab::proxmox::{HypervisorFault, InventoryFile};
+use defib_lab::{LabNode, ProvidedBinary, provide_proxmox_clients};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::{Value, json};
 
-const ROOT: &str = "root@pam!lab";
-const WATCH: &str = "defib@pve!watch";
-const ACT: &str = "defib@pve!act";
+const ROOT_TOKEN: &str = "root@pam!lab";
+const WATCH_TOKEN: &str = "defib@pve!watch";
+const ACT_TOKEN: &str = "defib@pve!act";
 
-/// A Proxmox that runs alone until this is dropped.
-struct Alone {
+/// A standalone simulated Proxmox that runs until dropped.
+struct StandaloneProxmox {
     child: Child,
-    serving: Value,
-    folder: PathBuf,
+    info: Value,
+    dir: PathBuf,
 }
 
-impl Alone {
+impl StandaloneProxmox {
     fn start(name: &str, options: &[&str]) -> Self {
-        let folder = std::env::temp_dir().join(format!("defib-lab-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let dir = std::env::temp_dir().join(format!("defib-lab-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_defib-lab"));
-        command.args(["--output", "json", "proxmox", "--listen", "127.0.0.1:0", "--ca-out"]).arg(folder.join("ca.pem"));
+        command.args(["--output", "json", "proxmox", "--listen", "127.0.0.1:0", "--ca-out"]).arg(dir.join("ca.pem"));
         let mut child = command.args(options).stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        Self { child, serving: serde_json::from_str(&line).unwrap(), folder }
+        Self { child, info: serde_json::from_str(&line).unwrap(), dir }
     }
 
-    fn set(&self, fault: &str, node: Option<Node>, broken: bool) {
-        let fault = HostFault::named(fault).unwrap();
-        let file = EstateFile::at(self.serving["estate"].as_str().unwrap());
-        file.change(|estate| fault.set(estate, node, broken)).unwrap();
+    fn set_fault(&self, fault: &str, node: Option<LabNode>, broken: bool) {
+        let fault = HypervisorFault::from_name(fault).unwrap();
+        let file = InventoryFile::new(self.info["estate"].as_str().unwrap());
+        file.change(|inventory| fault.set(inventory, node, broken)).unwrap();
     }
 
     fn address(&self, host: &str) -> &str {
-        self.serving["hosts"][host].as_str().unwrap()
+        self.info["hosts"][host].as_str().unwrap()
     }
 
-    /// Makes calls with proxmoxer, one after the other.
-    fn ask(&self, calls: &[Call]) -> Vec<Value> {
+    /// Makes the calls with proxmoxer, in order.
+    fn call_all(&self, calls: &[ProxmoxCall]) -> Vec<Value> {
         let calls = calls.iter().map(|call| {
             json!({ "address": self.address(call.host), "token": call.token, "method": call.method, "path": call.path,
-                "parameters": call.parameters, "wait": call.waits })
+                "parameters": call.parameters, "wait": call.wait_for_task })
         });
-        let asked =
-            json!({ "ca": self.serving["ca"], "tokens": self.serving["tokens"], "calls": calls.collect::<Value>() });
+        let request =
+            json!({ "ca": self.info["ca"], "tokens": self.info["tokens"], "calls": calls.collect::<Value>() });
         let mut command = Command::new("python3");
-        command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/programs/pypi/ask.py")).env("PYTHONPATH", &judges()[1].path);
-        given(&mut command, &asked).as_array().unwrap().clone()
+        command
+            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/programs/pypi/ask.py"))
+            .env("PYTHONPATH", &reference_clients()[1].path);
+        run_json(&mut command, &request).as_array().unwrap().clone()
     }
 
-    /// The same for one call.
-    fn ask_one(&self, call: Call) -> Value {
-        self.ask(&[call]).remove(0)
+    fn call(&self, call: ProxmoxCall) -> Value {
+        self.call_all(&[call]).remove(0)
     }
 }
 
-impl Drop for Alone {
+impl Drop for StandaloneProxmox {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.folder);
+        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// `make test-lab` has fetched them; a person may run these tests alone.
-fn judges() -> &'static [Program] {
-    static JUDGES: OnceLock<Vec<Program>> = OnceLock::new();
-    JUDGES.get_or_init(|| provide_proxmox_judges(&|line| eprintln!("lab: {line}")).unwrap())
+/// Returns the third-party clients. `make test-lab` has fetched them already, but these tests also run on their own.
+fn reference_clients() -> &'static [ProvidedBinary] {
+    static CLIENTS: OnceLock<Vec<ProvidedBinary>> = OnceLock::new();
+    CLIENTS.get_or_init(|| provide_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap())
 }
 
-/// What a program makes of a question in JSON.
-fn given(command: &mut Command, asked: &Value) -> Value {
+/// Runs `command` with JSON on stdin, and parses its JSON output.
+fn run_json(command: &mut Command, request: &Value) -> Value {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(asked.to_string().as_bytes()).unwrap();
+    child.stdin.take().unwrap().write_all(request.to_string().as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
-    assert!(output.status.success(), "{asked:#}");
+    assert!(output.status.success(), "{request:#}");
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
 #[derive(Clone)]
-struct Call {
+struct ProxmoxCall {
     host: &'static str,
     token: &'static str,
     method: &'static str,
     path: &'static str,
     parameters: Value,
-    waits: bool,
+    wait_for_task: bool,
 }
 
-fn get(path: &'static str) -> Call {
-    Call { host: "pve1", token: ROOT, method: "get", path, parameters: json!({}), waits: false }
+fn get(path: &'static str) -> ProxmoxCall {
+    ProxmoxCall { host: "pve1", token: ROOT_TOKEN, method: "get", path, parameters: json!({}), wait_for_task: false }
 }
 
-fn put(path: &'static str, parameters: Value) -> Call {
-    Call { method: "put", parameters, ..get(path) }
+fn put(path: &'static str, parameters: Value) -> ProxmoxCall {
+    ProxmoxCall { method: "put", parameters, ..get(path) }
 }
 
-/// Begins a task and waits for its end.
-fn act(path: &'static str) -> Call {
-    Call { method: "post", waits: true, ..get(path) }
+/// A POST that starts a task and waits for it to finish.
+fn post_task(path: &'static str) -> ProxmoxCall {
+    ProxmoxCall { method: "post", wait_for_task: true, ..get(path) }
 }
 
 /// A row of a list, by its id.
-fn row<'a>(rows: &'a Value, id: &str) -> &'a Value {
+fn find_row<'a>(rows: &'a Value, id: &str) -> &'a Value {
     rows.as_array().unwrap().iter().find(|row| row["id"] == id).unwrap_or_else(|| panic!("no {id} in {rows:#}"))
 }
 
 #[test]
 fn proxmoxer_reads_everything() {
-    let proxmox = Alone::start("reads", &[]);
+    let proxmox = StandaloneProxmox::start("reads", &[]);
     let table: [(&str, &str, Value); 22] = [
         ("version", "/release", json!("9.2")),
         ("access/permissions", "/~1vms/VM.PowerMgmt", json!(1)),
@@ -151,69 +152,72 @@ fn proxmoxer_reads_everything() {
         ("nodes/pve1/qemu/101/pending", "/0/key", json!("agent")),
         ("nodes/pve1/qemu/101/status/current", "/qmpstatus", json!("running")),
     ];
-    let answers = proxmox.ask(&table.each_ref().map(|(path, ..)| get(path)));
-    for ((path, pointer, expected), answer) in table.iter().zip(&answers) {
-        assert_eq!(answer["data"].pointer(pointer), Some(expected), "{path}: {answer:#}");
+    let responses = proxmox.call_all(&table.each_ref().map(|(path, ..)| get(path)));
+    for ((path, pointer, expected), response) in table.iter().zip(&responses) {
+        assert_eq!(response["data"].pointer(pointer), Some(expected), "{path}: {response:#}");
     }
 
-    let rows = proxmox.ask_one(get("cluster/resources"))["data"].clone();
-    let node = row(&rows, "qemu/101");
+    let rows = proxmox.call(get("cluster/resources"))["data"].clone();
+    let node = find_row(&rows, "qemu/101");
     assert_eq!((&node["status"], &node["node"], &node["maxcpu"]), (&json!("running"), &json!("pve1"), &json!(2)));
     assert!(node["maxmem"].as_u64() > node["mem"].as_u64() && node["mem"].as_u64() > Some(0), "{node:#}");
-    assert_eq!(row(&rows, "qemu/900")["template"], 1);
-    assert_eq!(row(&rows, "qemu/401")["hastate"], "started");
-    assert_eq!(row(&rows, "node/pve1")["cgroup-mode"], 2);
-    assert_eq!(row(&rows, "storage/pve2/local")["status"], "available");
-    let narrow = proxmox.ask_one(Call { token: ACT, parameters: json!({ "type": "vm" }), ..get("cluster/resources") });
-    let seen: Vec<&Value> = narrow["data"].as_array().unwrap().iter().map(|row| &row["vmid"]).collect();
-    assert_eq!(seen, [101, 102, 103], "a token sees what it has rights on");
+    assert_eq!(find_row(&rows, "qemu/900")["template"], 1);
+    assert_eq!(find_row(&rows, "qemu/401")["hastate"], "started");
+    assert_eq!(find_row(&rows, "node/pve1")["cgroup-mode"], 2);
+    assert_eq!(find_row(&rows, "storage/pve2/local")["status"], "available");
+    let restricted =
+        proxmox.call(ProxmoxCall { token: ACT_TOKEN, parameters: json!({ "type": "vm" }), ..get("cluster/resources") });
+    let visible: Vec<&Value> = restricted["data"].as_array().unwrap().iter().map(|row| &row["vmid"]).collect();
+    assert_eq!(visible, [101, 102, 103], "a token sees what it has rights on");
 }
 
 #[test]
 fn proxmoxer_changes_a_machine_and_awaits_its_tasks() {
-    let proxmox = Alone::start("acts", &[]);
-    let by_act = |call: Call| Call { token: ACT, ..call };
-    let answers = proxmox.ask(&[
-        by_act(put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 1024 }))),
+    let proxmox = StandaloneProxmox::start("acts", &[]);
+    let with_act_token = |call: ProxmoxCall| ProxmoxCall { token: ACT_TOKEN, ..call };
+    let responses = proxmox.call_all(&[
+        with_act_token(put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 1024 }))),
         get("nodes/pve1/qemu/101/config"),
-        by_act(act("nodes/pve1/qemu/101/status/reset")),
-        by_act(act("nodes/pve1/qemu/101/status/start")),
-        act("nodes/pve1/qemu/101/status/suspend"),
-        by_act(act("nodes/pve1/qemu/101/status/reset")),
+        with_act_token(post_task("nodes/pve1/qemu/101/status/reset")),
+        with_act_token(post_task("nodes/pve1/qemu/101/status/start")),
+        post_task("nodes/pve1/qemu/101/status/suspend"),
+        with_act_token(post_task("nodes/pve1/qemu/101/status/reset")),
         get("nodes/pve1/qemu/101/status/current"),
-        by_act(act("nodes/pve1/qemu/101/status/resume")),
+        with_act_token(post_task("nodes/pve1/qemu/101/status/resume")),
         get("nodes/pve1/qemu/101/status/current"),
-        act("nodes/pve1/qemu/101/status/stop"),
+        post_task("nodes/pve1/qemu/101/status/stop"),
         get("nodes/pve1/qemu/101/status/current"),
-        by_act(act("nodes/pve1/qemu/101/status/reset")),
-        by_act(act("nodes/pve1/qemu/101/status/start")),
-        Call { parameters: json!({ "vmid": 101, "source": "all" }), ..get("nodes/pve1/tasks") },
+        with_act_token(post_task("nodes/pve1/qemu/101/status/reset")),
+        with_act_token(post_task("nodes/pve1/qemu/101/status/start")),
+        ProxmoxCall { parameters: json!({ "vmid": 101, "source": "all" }), ..get("nodes/pve1/tasks") },
     ]);
-    let end = |at: usize| answers[at]["task"]["exitstatus"].as_str().unwrap_or_else(|| panic!("{:#}", answers[at]));
-    assert_eq!((&answers[0]["data"], &answers[1]["data"]["cpuunits"]), (&Value::Null, &json!(1024)));
-    assert_eq!((end(2), end(3)), ("OK", "VM 101 already running"));
-    assert_eq!((end(4), end(5)), ("OK", "OK"));
-    assert_eq!(answers[6]["data"]["qmpstatus"], "prelaunch", "a reset of what is paused leaves it standing");
-    assert_eq!((end(7), &answers[8]["data"]["qmpstatus"]), ("OK", &json!("running")));
-    assert_eq!((end(9), &answers[10]["data"]["status"]), ("OK", &json!("stopped")));
-    assert_eq!(answers[11]["reason"], "VM 101 not running");
-    assert_eq!(end(12), "OK");
-    let newest = &answers[13]["data"][0];
+    let exit_status = |index: usize| {
+        responses[index]["task"]["exitstatus"].as_str().unwrap_or_else(|| panic!("{:#}", responses[index]))
+    };
+    assert_eq!((&responses[0]["data"], &responses[1]["data"]["cpuunits"]), (&Value::Null, &json!(1024)));
+    assert_eq!((exit_status(2), exit_status(3)), ("OK", "VM 101 already running"));
+    assert_eq!((exit_status(4), exit_status(5)), ("OK", "OK"));
+    assert_eq!(responses[6]["data"]["qmpstatus"], "prelaunch", "a reset of what is paused leaves it standing");
+    assert_eq!((exit_status(7), &responses[8]["data"]["qmpstatus"]), ("OK", &json!("running")));
+    assert_eq!((exit_status(9), &responses[10]["data"]["status"]), ("OK", &json!("stopped")));
+    assert_eq!(responses[11]["reason"], "VM 101 not running");
+    assert_eq!(exit_status(12), "OK");
+    let newest = &responses[13]["data"][0];
     assert_eq!(
         (&newest["type"], &newest["tokenid"], &newest["status"]),
         (&json!("qmstart"), &json!("act"), &json!("OK"))
     );
 }
 
-/// Each call with the status and the reason that the real one gives, and how long that takes at least, in ms.
+/// Each call with the status and reason that real Proxmox returns, and its minimum duration in ms.
 #[test]
-fn refusals_come_as_from_the_real_one() {
-    let proxmox = Alone::start("refuses", &[]);
-    proxmox.set("lock-vm", Some(Node::Cp3), true);
-    let reset = Call { waits: false, ..act("nodes/pve1/qemu/101/status/reset") };
+fn errors_match_real_proxmox() {
+    let proxmox = StandaloneProxmox::start("refuses", &[]);
+    proxmox.set_fault("lock-vm", Some(LabNode::Cp3), true);
+    let reset = ProxmoxCall { wait_for_task: false, ..post_task("nodes/pve1/qemu/101/status/reset") };
     let table = [
-        (Call { token: "none@pve!x", ..get("version") }, 401, "Authentication failed!", 3000),
-        (Call { token: WATCH, ..reset }, 403, "Permission check failed (/vms/101, VM.PowerMgmt)", 0),
+        (ProxmoxCall { token: "none@pve!x", ..get("version") }, 401, "Authentication failed!", 3000),
+        (ProxmoxCall { token: WATCH_TOKEN, ..reset }, 403, "Permission check failed (/vms/101, VM.PowerMgmt)", 0),
         (put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 0 })), 400, "Parameter verification failed.", 0),
         (
             put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 9, "digest": "0" })),
@@ -230,87 +234,92 @@ fn refusals_come_as_from_the_real_one() {
         ),
         (get("nope"), 501, "Method 'GET /nope' not implemented", 0),
     ];
-    let answers = proxmox.ask(&table.each_ref().map(|(call, ..)| call.clone()));
-    for ((call, status, reason, least_ms), answer) in table.iter().zip(&answers) {
-        assert_eq!((&answer["status"], &answer["reason"]), (&json!(status), &json!(reason)), "{}", call.path);
-        assert!(answer["took_ms"].as_u64() >= Some(*least_ms), "{}: {answer}", call.path);
+    let responses = proxmox.call_all(&table.each_ref().map(|(call, ..)| call.clone()));
+    for ((call, status, reason, min_ms), response) in table.iter().zip(&responses) {
+        assert_eq!((&response["status"], &response["reason"]), (&json!(status), &json!(reason)), "{}", call.path);
+        assert!(response["took_ms"].as_u64() >= Some(*min_ms), "{}: {response}", call.path);
     }
-    assert_eq!(answers[2]["errors"], json!({ "cpuunits": "value must have a minimum value of 1" }));
+    assert_eq!(responses[2]["errors"], json!({ "cpuunits": "value must have a minimum value of 1" }));
 
-    let locked = proxmox.ask(&["reset", "resume"].map(|what| match what {
-        "reset" => act("nodes/pve1/qemu/103/status/reset"),
-        _ => act("nodes/pve1/qemu/103/status/resume"),
+    let locked = proxmox.call_all(&["reset", "resume"].map(|operation| match operation {
+        "reset" => post_task("nodes/pve1/qemu/103/status/reset"),
+        _ => post_task("nodes/pve1/qemu/103/status/resume"),
     }));
-    let ends = [0, 1].map(|at| locked[at]["task"]["exitstatus"].as_str().unwrap_or_default().to_owned());
-    assert_eq!(ends, ["VM is locked (backup)", "OK"], "the call was taken, and the task refuses");
+    let exit_statuses = [0, 1].map(|index| locked[index]["task"]["exitstatus"].as_str().unwrap_or_default().to_owned());
+    assert_eq!(exit_statuses, ["VM is locked (backup)", "OK"], "the call was taken, and the task refuses");
 }
 
 #[test]
-fn a_hung_machine_costs_three_seconds_and_a_lost_host_is_told_by_its_neighbour() {
-    let proxmox = Alone::start("breaks", &[]);
-    proxmox.set("hang-qemu", Some(Node::Cp2), true);
-    let answers = proxmox.ask(&[get("nodes/pve1/qemu/102/status/current"), act("nodes/pve1/qemu/102/status/reset")]);
-    let (hung, reset) = (&answers[0], &answers[1]);
+fn hung_vm_takes_three_seconds_and_peer_reports_lost_host() {
+    let proxmox = StandaloneProxmox::start("breaks", &[]);
+    proxmox.set_fault("hang-qemu", Some(LabNode::Cp2), true);
+    let responses =
+        proxmox.call_all(&[get("nodes/pve1/qemu/102/status/current"), post_task("nodes/pve1/qemu/102/status/reset")]);
+    let (hung, reset) = (&responses[0], &responses[1]);
     assert!(hung["took_ms"].as_u64() > Some(3100), "{hung:#}");
     assert_eq!((&hung["data"]["qmpstatus"], hung["data"].get("running-qemu")), (&json!("running"), None));
-    let end = reset["task"]["exitstatus"].as_str().unwrap();
-    assert!(end.starts_with("VM 102 qmp command 'system_reset' failed - unable to connect"), "{end}");
+    let exit_status = reset["task"]["exitstatus"].as_str().unwrap();
+    assert!(exit_status.starts_with("VM 102 qmp command 'system_reset' failed - unable to connect"), "{exit_status}");
 
-    proxmox.set("lose-host", None, true);
-    let at_other = |path| Call { host: "pve2", ..get(path) };
-    let answers =
-        proxmox.ask(&[at_other("nodes/pve1/status"), at_other("cluster/status"), at_other("cluster/resources")]);
-    assert_eq!((&answers[0]["status"], &answers[0]["reason"]), (&json!(595), &json!("No route to host")));
-    assert!(answers[0]["took_ms"].as_u64() > Some(3000), "{}", answers[0]);
-    assert_eq!(row(&answers[1]["data"], "node/pve1")["online"], 0);
-    let rows = &answers[2]["data"];
-    assert_eq!((&row(rows, "node/pve1")["status"], row(rows, "node/pve1").get("cpu")), (&json!("offline"), None));
-    assert_eq!(row(rows, "qemu/101")["status"], "running", "what was told last is believed for five minutes");
+    proxmox.set_fault("lose-host", None, true);
+    let via_pve2 = |path| ProxmoxCall { host: "pve2", ..get(path) };
+    let responses =
+        proxmox.call_all(&[via_pve2("nodes/pve1/status"), via_pve2("cluster/status"), via_pve2("cluster/resources")]);
+    assert_eq!((&responses[0]["status"], &responses[0]["reason"]), (&json!(595), &json!("No route to host")));
+    assert!(responses[0]["took_ms"].as_u64() > Some(3000), "{}", responses[0]);
+    assert_eq!(find_row(&responses[1]["data"], "node/pve1")["online"], 0);
+    let rows = &responses[2]["data"];
+    assert_eq!(
+        (&find_row(rows, "node/pve1")["status"], find_row(rows, "node/pve1").get("cpu")),
+        (&json!("offline"), None)
+    );
+    assert_eq!(find_row(rows, "qemu/101")["status"], "running", "what was told last is believed for five minutes");
 }
 
-/// A call on a machine of the high-availability manager's is a wish, and its task ends before anything was done.
+/// A call on an HA-managed VM is only a request: its task finishes before anything is done.
 #[test]
-fn a_managed_machine_is_stopped_later_and_by_root() {
-    let proxmox = Alone::start("manages", &[]);
+fn ha_managed_vm_is_stopped_later_by_root() {
+    let proxmox = StandaloneProxmox::start("manages", &[]);
     let current = get("nodes/pve2/qemu/401/status/current");
-    let answers = proxmox.ask(&[act("nodes/pve2/qemu/401/status/stop"), current.clone()]);
-    assert_eq!((&answers[0]["task"]["type"], &answers[0]["task"]["exitstatus"]), (&json!("hastop"), &json!("OK")));
-    assert_eq!(answers[1]["data"]["status"], "running");
-    let began = Instant::now();
-    while proxmox.ask_one(current.clone())["data"]["status"] != "stopped" {
-        assert!(began.elapsed() < Duration::from_secs(60), "the manager does nothing");
+    let responses = proxmox.call_all(&[post_task("nodes/pve2/qemu/401/status/stop"), current.clone()]);
+    assert_eq!((&responses[0]["task"]["type"], &responses[0]["task"]["exitstatus"]), (&json!("hastop"), &json!("OK")));
+    assert_eq!(responses[1]["data"]["status"], "running");
+    let started = Instant::now();
+    while proxmox.call(current.clone())["data"]["status"] != "stopped" {
+        assert!(started.elapsed() < Duration::from_secs(60), "the manager does nothing");
     }
     let newest =
-        proxmox.ask_one(Call { parameters: json!({ "source": "all" }), ..get("nodes/pve2/tasks") })["data"][0].clone();
+        proxmox.call(ProxmoxCall { parameters: json!({ "source": "all" }), ..get("nodes/pve2/tasks") })["data"][0]
+            .clone();
     assert_eq!((&newest["type"], &newest["user"], newest.get("tokenid")), (&json!("qmstop"), &json!("root@pam"), None));
 }
 
-/// Three workers answer in turn, and each knows only what it has seen itself.
+/// Three workers respond in turn, and each knows only its own earlier samples.
 #[test]
-fn a_workers_first_figure_is_zero() {
-    let proxmox = Alone::start("zeros", &[]);
-    let cpu = |answer: &Value| answer["data"]["cpu"].as_f64().unwrap();
+fn first_cpu_sample_of_each_worker_is_zero() {
+    let proxmox = StandaloneProxmox::start("zeros", &[]);
+    let cpu = |response: &Value| response["data"]["cpu"].as_f64().unwrap();
     let current = get("nodes/pve1/qemu/101/status/current");
-    let first = proxmox.ask(&[current.clone(), current.clone(), current.clone()]);
+    let first = proxmox.call_all(&[current.clone(), current.clone(), current.clone()]);
     assert_eq!(first.iter().map(cpu).collect::<Vec<_>>(), [0.0, 0.0, 0.0]);
-    let began = Instant::now();
-    while cpu(&proxmox.ask_one(current.clone())) == 0.0 {
-        assert!(began.elapsed() < Duration::from_secs(30), "it never tells a figure");
+    let started = Instant::now();
+    while cpu(&proxmox.call(current.clone())) == 0.0 {
+        assert!(started.elapsed() < Duration::from_secs(30), "it never tells a figure");
     }
 }
 
 #[test]
 fn go_proxmox_reads_everything_and_changes_a_machine() {
-    let proxmox = Alone::start("go", &[]);
-    let asked = json!({
+    let proxmox = StandaloneProxmox::start("go", &[]);
+    let request = json!({
         "url": format!("https://{}/api2/json", proxmox.address("pve1")),
-        "ca": proxmox.serving["ca"],
-        "token": ROOT,
-        "secret": proxmox.serving["tokens"][ROOT],
+        "ca": proxmox.info["ca"],
+        "token": ROOT_TOKEN,
+        "secret": proxmox.info["tokens"][ROOT_TOKEN],
         "host": "pve1",
         "vm": 101,
     });
-    let read = given(&mut Command::new(&judges()[0].path), &asked);
+    let result = run_json(&mut Command::new(&reference_clients()[0].path), &request);
     let table: [(&str, Value); 15] = [
         ("/version/release", json!("9.2")),
         ("/cluster/Name", json!("lab")),
@@ -329,29 +338,29 @@ fn go_proxmox_reads_everything_and_changes_a_machine() {
         ("/tasks/0/Type", json!("qmstart")),
     ];
     for (pointer, expected) in table {
-        assert_eq!(read.pointer(pointer), Some(&expected), "{pointer}: {read:#}");
+        assert_eq!(result.pointer(pointer), Some(&expected), "{pointer}: {result:#}");
     }
-    assert!(read["node"]["Memory"]["Total"].as_u64() > Some(0), "{:#}", read["node"]);
-    assert_eq!(read["machines"].as_array().unwrap().len(), 8);
+    assert!(result["node"]["Memory"]["Total"].as_u64() > Some(0), "{:#}", result["node"]);
+    assert_eq!(result["machines"].as_array().unwrap().len(), 8);
 }
 
-/// The exporter with all its collectors, as a Prometheus would ask it.
+/// Runs the exporter with all its collectors, and scrapes it as Prometheus would.
 #[test]
-fn the_exporter_exports_what_it_knows_of() {
-    let proxmox = Alone::start("exports", &[]);
-    proxmox.set("lock-vm=snapshot", Some(Node::Cp2), true);
-    let (config, socket) = (proxmox.folder.join("pve.json"), proxmox.folder.join("socket"));
-    let (user, token) = ROOT.split_once('!').unwrap();
+fn exporter_exports_expected_metrics() {
+    let proxmox = StandaloneProxmox::start("exports", &[]);
+    proxmox.set_fault("lock-vm=snapshot", Some(LabNode::Cp2), true);
+    let (config, socket) = (proxmox.dir.join("pve.json"), proxmox.dir.join("socket"));
+    let (user, token) = ROOT_TOKEN.split_once('!').unwrap();
     // JSON is YAML.
-    let module = json!({ "default": { "user": user, "token_name": token, "verify_ssl": proxmox.serving["ca"],
-        "token_value": proxmox.serving["tokens"][ROOT] } });
+    let module = json!({ "default": { "user": user, "token_name": token, "verify_ssl": proxmox.info["ca"],
+        "token_value": proxmox.info["tokens"][ROOT_TOKEN] } });
     std::fs::write(&config, module.to_string()).unwrap();
     let mut command = Command::new("python3");
     command.args(["-m", "pve_exporter", "--collector.pve-api-metrics", "--collector.target-metrics", "--config.file"]);
     command.arg(&config).arg("--web.listen-address").arg(format!("unix:{}", socket.display()));
-    let exporter = command.env("PYTHONPATH", &judges()[1].path).stderr(Stdio::null()).spawn().unwrap();
-    let _exporter = Exporter(exporter);
-    let text = scraped(&socket, &format!("/pve?target={}&cluster=1&node=1", proxmox.address("pve1")));
+    let exporter = command.env("PYTHONPATH", &reference_clients()[1].path).stderr(Stdio::null()).spawn().unwrap();
+    let _exporter = ExporterProcess(exporter);
+    let text = scrape(&socket, &format!("/pve?target={}&cluster=1&node=1", proxmox.address("pve1")));
     for line in [
         r#"pve_up{id="node/pve1"} 1.0"#,
         r#"pve_up{id="cluster/lab"} 1.0"#,
@@ -374,14 +383,14 @@ fn the_exporter_exports_what_it_knows_of() {
     ] {
         assert!(text.lines().any(|found| found == line), "no {line} in\n{text}");
     }
-    let own = scraped(&socket, "/metrics");
-    assert!(own.contains("pve_request_errors_total{module=\"default\"} 0.0"), "{own}");
+    let self_metrics = scrape(&socket, "/metrics");
+    assert!(self_metrics.contains("pve_request_errors_total{module=\"default\"} 0.0"), "{self_metrics}");
 }
 
-/// Asked to end, it ends its workers, too.
-struct Exporter(Child);
+/// Sends SIGTERM on drop, so that the exporter stops its workers too.
+struct ExporterProcess(Child);
 
-impl Drop for Exporter {
+impl Drop for ExporterProcess {
     fn drop(&mut self) {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(self.0.id()).unwrap_or(i32::MAX));
         let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
@@ -389,13 +398,13 @@ impl Drop for Exporter {
     }
 }
 
-/// Waits until the exporter listens, and asks it.
-fn scraped(socket: &std::path::Path, path: &str) -> String {
-    let began = Instant::now();
+/// Waits until the exporter listens, and scrapes it.
+fn scrape(socket: &std::path::Path, path: &str) -> String {
+    let started = Instant::now();
     let mut stream = loop {
         match UnixStream::connect(socket) {
             Ok(stream) => break stream,
-            Err(error) => assert!(began.elapsed() < Duration::from_secs(60), "the exporter does not listen: {error}"),
+            Err(error) => assert!(started.elapsed() < Duration::from_secs(60), "the exporter does not listen: {error}"),
         }
         std::thread::sleep(Duration::from_millis(50));
     };
@@ -406,30 +415,30 @@ fn scraped(socket: &std::path::Path, path: &str) -> String {
     text
 }
 
-/// What is asked within five seconds is answered; then the connection ends.
+/// A request within five seconds gets a response. Then the connection is closed.
 #[test]
 fn an_idle_connection_is_closed_after_five_seconds() {
-    let proxmox = Alone::start("idles", &["--release", "8.3"]);
+    let proxmox = StandaloneProxmox::start("idles", &["--release", "8.3"]);
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(proxmox.serving["ca"].as_str().unwrap()).unwrap()).unwrap();
+    roots.add(CertificateDer::from_pem_file(proxmox.info["ca"].as_str().unwrap()).unwrap()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let name = ServerName::try_from("pve1").unwrap();
     let client = rustls::ClientConnection::new(Arc::new(config), name).unwrap();
     let mut stream = rustls::StreamOwned::new(client, TcpStream::connect(proxmox.address("pve1")).unwrap());
-    let secret = proxmox.serving["tokens"][WATCH].as_str().unwrap();
+    let secret = proxmox.info["tokens"][WATCH_TOKEN].as_str().unwrap();
     write!(
         stream,
-        "GET /api2/json/version HTTP/1.1\r\nHost: pve1\r\nAuthorization: PVEAPIToken={WATCH}={secret}\r\n\r\n"
+        "GET /api2/json/version HTTP/1.1\r\nHost: pve1\r\nAuthorization: PVEAPIToken={WATCH_TOKEN}={secret}\r\n\r\n"
     )
     .unwrap();
-    let mut answer = Vec::new();
-    let began = Instant::now();
-    // It ends without a farewell of TLS, as the real one does.
-    let _ = stream.read_to_end(&mut answer);
-    let answer = String::from_utf8(answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains(r#""release":"8.3""#), "{answer}");
-    let open = began.elapsed();
+    let mut response = Vec::new();
+    let started = Instant::now();
+    // The server closes without a TLS close_notify, as real Proxmox does.
+    let _ = stream.read_to_end(&mut response);
+    let response = String::from_utf8(response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains(r#""release":"8.3""#), "{response}");
+    let open = started.elapsed();
     assert!((4500..9000).contains(&open.as_millis()), "it was closed after {open:?}");
 }

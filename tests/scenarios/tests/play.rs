@@ -9,8 +9,8 @@ const HUNG_API_SERVER: &str = "# An API server hangs.\n\n> cluster prod: cp1 cp2
 
 /// Returns the exit code, stdout and stderr.
 fn play(text: &str) -> (i32, String, String) {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("my case.txt");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("my case.txt");
     std::fs::write(&file, text).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_defib-play")).arg(&file).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -18,7 +18,7 @@ fn play(text: &str) -> (i32, String, String) {
 }
 
 #[test]
-fn it_prints_full_sentences_each_screen_and_the_actions() {
+fn prints_full_sentences_screens_and_actions() {
     let (code, output, errors) = play(HUNG_API_SERVER);
     assert_eq!((code, errors.as_str()), (0, ""));
     assert!(output.contains("> screen\n| ✓ HEALTHY prod"), "{output}");

@@ -1,21 +1,22 @@
-//! Plain text in, decisions out: every file of `tests/scenarios` gives the engine a world and shows what it made of it.
+//! Snapshot tests: every file in `tests/scenarios` gives the engine a simulated world and records its decisions.
 //!
-//! The files are compared byte for byte; `UPDATE_SCENARIOS=1` writes what came out instead. `tests/scenarios/README.md`
-//! tells the words. Left out: whether what came out is right, which is for whoever reads the file.
+//! The files are compared byte for byte. `UPDATE_SCENARIOS=1` rewrites them with the actual output.
+//! `tests/scenarios/README.md` describes the syntax. Whether the recorded output is right is for the file's reviewer to
+//! decide.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use defib_scenarios::{play, play_all};
 
-/// So many lines around a difference are shown.
-const CONTEXT: usize = 3;
+/// Number of context lines before a difference.
+const CONTEXT_LINES: usize = 3;
 
 #[test]
-fn every_scenario_comes_out_as_written() -> Result<(), String> {
+fn every_scenario_matches_its_recorded_output() -> Result<(), String> {
     let update = std::env::var_os("UPDATE_SCENARIOS").is_some_and(|value| value == "1");
     assert!(!(update && std::env::var_os("CI").is_some()), "scenarios are not rewritten in CI");
-    let files = files()?;
+    let files = scenario_files()?;
     assert!(!files.is_empty(), "there is no scenario");
     // One difference is enough for `make mutants`, which plays all of them hundreds of times.
     let fail_fast = std::env::var_os("FAIL_FAST").is_some();
@@ -28,8 +29,8 @@ fn every_scenario_comes_out_as_written() -> Result<(), String> {
         has_failed.fetch_or(problem.is_some(), Ordering::Relaxed);
         Ok(problem.map(|problem| format!("{}: {problem}", file.display())))
     };
-    let wrong: Vec<String> = play_all(&files, check)?.into_iter().flatten().collect();
-    assert!(wrong.is_empty(), "{} of {} scenarios\n\n{}", wrong.len(), files.len(), wrong.join("\n"));
+    let failures: Vec<String> = play_all(&files, check)?.into_iter().flatten().collect();
+    assert!(failures.is_empty(), "{} of {} scenarios\n\n{}", failures.len(), files.len(), failures.join("\n"));
     Ok(())
 }
 
@@ -37,28 +38,28 @@ fn every_scenario_comes_out_as_written() -> Result<(), String> {
 fn compare(file: &Path, update: bool) -> Result<Option<String>, String> {
     let text = read(file)?;
     match play(&file.file_stem().unwrap_or_default().to_string_lossy(), &text) {
-        Err(why) => Ok(Some(why)),
-        Ok(out) if out == text => Ok(None),
-        Ok(out) if update => {
-            std::fs::write(file, out).map(|()| None).map_err(|error| format!("{}: {error}", file.display()))
+        Err(error) => Ok(Some(error)),
+        Ok(actual) if actual == text => Ok(None),
+        Ok(actual) if update => {
+            std::fs::write(file, actual).map(|()| None).map_err(|error| format!("{}: {error}", file.display()))
         }
-        Ok(out) => Ok(Some(format!("differs\n{}", difference(&text, &out)))),
+        Ok(actual) => Ok(Some(format!("differs\n{}", difference(&text, &actual)))),
     }
 }
 
 #[test]
-fn unknown_words_are_an_error_with_their_line() {
+fn unknown_clause_is_an_error_with_its_line() {
     let text = "# A mistake.\n\n> cluster prod: cp1\n> cp1 etcd: asleep\n";
     assert_eq!(play("", text), Err("line 4: nothing answers with the words `asleep`".to_owned()));
 }
 
 #[test]
-fn a_scenario_says_what_it_is_for() {
-    assert!(play("", "> cluster prod: cp1\n").is_err_and(|why| why.contains("sentence of purpose")));
+fn scenario_must_state_its_purpose() {
+    assert!(play("", "> cluster prod: cp1\n").is_err_and(|error| error.contains("sentence of purpose")));
 }
 
 #[test]
-fn what_is_missing_at_the_end_has_the_last_line_as_its_place() {
+fn missing_input_is_reported_at_the_last_line() {
     let without = "line 3: it ends without an input line: one begins with `> `";
     assert_eq!(play("", "# A purpose.\n\n# And no more.\n"), Err(without.to_owned()));
     let text = "# A mistake.\n\n> cluster prod: cp1\n> next step: never reports\n> run 1s\n";
@@ -69,31 +70,31 @@ fn read(file: &Path) -> Result<String, String> {
     std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
 }
 
-/// Those of `tests/scenarios`, or of the folder that the variable `SCENARIOS` names.
-fn files() -> Result<Vec<PathBuf>, String> {
-    let own = || PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let folder = std::env::var_os("SCENARIOS").map_or_else(own, |folder| own().join("../..").join(folder));
-    let entries = std::fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+/// Lists the scenarios in `tests/scenarios`, or in the directory that `SCENARIOS` names.
+fn scenario_files() -> Result<Vec<PathBuf>, String> {
+    let manifest_dir = || PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+    let dir = std::env::var_os("SCENARIOS").map_or_else(manifest_dir, |dir| manifest_dir().join("../..").join(dir));
+    let entries = std::fs::read_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
     files.sort();
     Ok(files)
 }
 
-/// The lines around the first difference: `-` as written, `+` as it came out.
-fn difference(written: &str, out: &str) -> String {
-    let (written, out): (Vec<_>, Vec<_>) = (written.lines().collect(), out.lines().collect());
-    let same = written.iter().zip(&out).take_while(|(a, b)| a == b).count();
-    let tail = written.iter().rev().zip(out.iter().rev()).take_while(|(a, b)| a == b).count();
-    let tail = tail.min(written.len() - same).min(out.len() - same);
-    let mut text = format!("  line {}:\n", same + 1);
+/// Shows the lines around the first difference: `-` expected, `+` actual.
+fn difference(expected: &str, actual: &str) -> String {
+    let (expected, actual): (Vec<_>, Vec<_>) = (expected.lines().collect(), actual.lines().collect());
+    let common_prefix = expected.iter().zip(&actual).take_while(|(a, b)| a == b).count();
+    let tail = expected.iter().rev().zip(actual.iter().rev()).take_while(|(a, b)| a == b).count();
+    let tail = tail.min(expected.len() - common_prefix).min(actual.len() - common_prefix);
+    let mut text = format!("  line {}:\n", common_prefix + 1);
     let mut show = |sign: char, lines: &[&str]| {
         for line in lines {
             text.push_str(&format!("  {sign} {line}\n"));
         }
     };
-    show(' ', &written[same.saturating_sub(CONTEXT)..same]);
-    show('-', &written[same..written.len() - tail]);
-    show('+', &out[same..out.len() - tail]);
+    show(' ', &expected[common_prefix.saturating_sub(CONTEXT_LINES)..common_prefix]);
+    show('-', &expected[common_prefix..expected.len() - tail]);
+    show('+', &actual[common_prefix..actual.len() - tail]);
     text
 }

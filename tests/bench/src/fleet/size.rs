@@ -2,47 +2,58 @@
 
 use std::time::{Duration, Instant};
 
-use super::swarm::{Shape, Swarm};
-use super::{Folder, raised, watching};
-use crate::figure::{Figure, Goal};
+use super::mock_fleet::{ClusterShape, MockFleet};
+use super::{BenchDir, count_raised_findings, start_daemon};
+use crate::error::BenchError;
+use crate::measurement::{Measurement, MeasurementGoal};
 use crate::proc;
-use crate::trouble::Trouble;
 
-const LARGE: Shape = Shape { planes: 5, workers: 200 };
-/// The large one may cost so many times as much.
-const TIMES_MAX: f64 = 2.0;
+const LARGE: ClusterShape = ClusterShape { control_planes: 5, workers: 200 };
+/// The large cluster may cost at most this multiple of the small one.
+const MAX_COST_RATIO: f64 = 2.0;
 /// What is compared, with its unit.
 const COSTS: [(&str, &str); 3] = [("processor", "% of a core"), ("resident", "MB"), ("questions", "a minute")];
 
-/// Watches one after the other, each for this time.
-pub(crate) fn measure(span: Duration, say: fn(&str)) -> Result<Vec<Figure>, Trouble> {
-    let ((small, _), (large, found)) = (costs(Shape::USUAL, span, say)?, costs(LARGE, span, say)?);
-    let name = |what: &str| format!("{} control planes and {} workers: {what}", LARGE.planes, LARGE.workers);
-    let compared = |((what, unit), (small, large)): ((&str, &str), (f64, f64))| {
-        Figure::of(name(what), "times three nodes", vec![large / small], Some(Goal::Median(TIMES_MAX)))
-            .noted(format!("{large:.1} and {small:.1} {unit}"))
+/// Measures both clusters in turn, each for `span`.
+pub(crate) fn measure(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+    let ((small, _), (large, findings)) =
+        (measure_costs(ClusterShape::DEFAULT, span, progress)?, measure_costs(LARGE, span, progress)?);
+    let name = |label: &str| format!("{} control planes and {} workers: {label}", LARGE.control_planes, LARGE.workers);
+    let compare = |((label, unit), (small, large)): ((&str, &str), (f64, f64))| {
+        Measurement::from_samples(
+            name(label),
+            "times three nodes",
+            vec![large / small],
+            Some(MeasurementGoal::Median(MAX_COST_RATIO)),
+        )
+        .with_note(format!("{large:.1} and {small:.1} {unit}"))
     };
-    let found = Figure::of(name("false findings"), "findings", vec![found as f64], Some(Goal::Median(0.0)));
-    Ok(COSTS.into_iter().zip(small.into_iter().zip(large)).map(compared).chain([found]).collect())
+    let findings = Measurement::from_samples(
+        name("false findings"),
+        "findings",
+        vec![findings as f64],
+        Some(MeasurementGoal::Median(0.0)),
+    );
+    Ok(COSTS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
 }
 
 /// The [`COSTS`] of one cluster, and its findings.
-fn costs(shape: Shape, span: Duration, say: fn(&str)) -> Result<([f64; 3], usize), Trouble> {
-    say(&format!("lets defib run watch {} control planes and {} workers", shape.planes, shape.workers));
-    let folder = Folder::new()?;
-    let swarm = Swarm::start(&folder.0, 1, shape)?;
+fn measure_costs(shape: ClusterShape, span: Duration, progress: fn(&str)) -> Result<([f64; 3], usize), BenchError> {
+    progress(&format!("lets defib run watch {} control planes and {} workers", shape.control_planes, shape.workers));
+    let dir = BenchDir::new()?;
+    let mock = MockFleet::start(&dir.0, 1, shape)?;
     let known = match shape.workers {
         0 => "\"verdict\":\"healthy\"".to_owned(),
         workers => format!("\"reporting\":{workers}"),
     };
-    let mut daemon = watching(&folder, &swarm, (&known, 1))?;
-    swarm.questions();
-    let (before, counted) = (proc::processor_time(daemon.pid())?, Instant::now());
+    let mut daemon = start_daemon(&dir, &mock, (&known, 1))?;
+    mock.take_request_count();
+    let (before, measuring_since) = (proc::cpu_time(daemon.pid())?, Instant::now());
     std::thread::sleep(span);
-    let spent = proc::processor_time(daemon.pid())?.saturating_sub(before);
-    let (questions, seconds) = (swarm.questions(), counted.elapsed().as_secs_f64());
-    daemon.check()?;
+    let spent = proc::cpu_time(daemon.pid())?.saturating_sub(before);
+    let (requests, seconds) = (mock.take_request_count(), measuring_since.elapsed().as_secs_f64());
+    daemon.check_running()?;
     let resident = proc::memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
-    let costs = [spent.as_secs_f64() / seconds * 100.0, resident, questions as f64 / seconds * 60.0];
-    Ok((costs, raised(&folder.0.join("journal"))?.values().sum()))
+    let costs = [spent.as_secs_f64() / seconds * 100.0, resident, requests as f64 / seconds * 60.0];
+    Ok((costs, count_raised_findings(&dir.0.join("journal"))?.values().sum()))
 }

@@ -18,9 +18,9 @@ use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use defib_harness::{Outcome, TestResult, checks_time_limits};
-use suite::{Scheduling, Suite, Tier};
-use summary::Summary;
+use defib_harness::{TestOutcome, TestResult, checks_time_limits};
+use suite::{SuiteScheduling, SuiteTier, TestSuite};
+use summary::TestSummary;
 
 /// Most tests wait for a process or a timer, so more than one runs on each core.
 const JOBS_PER_CORE: usize = 3;
@@ -48,13 +48,13 @@ impl RunnerError {
 }
 
 /// A suite and the names of its selected tests.
-type Selection = (Suite, Vec<String>);
+type SuiteSelection = (TestSuite, Vec<String>);
 
 fn main() -> ExitCode {
     match run() {
         Ok(summary) => {
             println!("{summary}");
-            if summary.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+            if summary.failed_count() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => {
             eprintln!("defib-test: {error}");
@@ -63,31 +63,31 @@ fn main() -> ExitCode {
     }
 }
 
-fn run() -> Result<Summary, RunnerError> {
+fn run() -> Result<TestSummary, RunnerError> {
     let mut arguments = std::env::args().skip(1);
     let tier = match arguments.next().as_deref() {
-        Some("local") => Tier::Local,
-        Some("lab") => Tier::Lab,
+        Some("local") => SuiteTier::Local,
+        Some("lab") => SuiteTier::Lab,
         _ => return Err(RunnerError::Usage),
     };
     let messages = PathBuf::from(arguments.next().ok_or(RunnerError::Usage)?);
     let selections = select(&messages, tier, &arguments.next().unwrap_or_default())?;
-    let with = |scheduling| selections.iter().filter(move |(suite, _)| suite.scheduling == scheduling);
+    let scheduled_as = |scheduling| selections.iter().filter(move |(suite, _)| suite.scheduling == scheduling);
 
     let started = Instant::now();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if checks_time_limits() { 1 } else { cores * JOBS_PER_CORE };
-    let mut results = run_pool(with(Scheduling::Parallel), jobs);
-    results.extend(run_pool(with(Scheduling::Exclusive), 1));
-    for (suite, names) in with(Scheduling::SelfScheduled) {
+    let mut results = run_pool(scheduled_as(SuiteScheduling::Parallel), jobs);
+    results.extend(run_pool(scheduled_as(SuiteScheduling::Exclusive), 1));
+    for (suite, names) in scheduled_as(SuiteScheduling::SelfScheduled) {
         println!("== {} ({})", suite.name, names.len());
         let reported = execute::run_self_scheduled(suite, names).map_err(RunnerError::io(Path::new(&suite.name)))?;
         results.extend(reported.into_iter().map(|result| (suite.name.clone(), result)));
     }
-    Ok(Summary { results, wall_time: started.elapsed() })
+    Ok(TestSummary { results, wall_time: started.elapsed() })
 }
 
-fn select(messages: &Path, tier: Tier, filter: &str) -> Result<Vec<Selection>, RunnerError> {
+fn select(messages: &Path, tier: SuiteTier, filter: &str) -> Result<Vec<SuiteSelection>, RunnerError> {
     let mut selections = Vec::new();
     for suite in suite::read_suites(messages)?.into_iter().filter(|suite| suite.tier == tier) {
         let mut names = suite.list_tests()?;
@@ -101,7 +101,7 @@ fn select(messages: &Path, tier: Tier, filter: &str) -> Result<Vec<Selection>, R
 
 /// Runs the tests in their order, `jobs` at a time. Prints each suite when it starts, and each test that is slow or
 /// does not pass.
-fn run_pool<'a>(selections: impl Iterator<Item = &'a Selection> + Send, jobs: usize) -> Vec<(String, TestResult)> {
+fn run_pool<'a>(selections: impl Iterator<Item = &'a SuiteSelection> + Send, jobs: usize) -> Vec<(String, TestResult)> {
     let queue = Mutex::new(selections.flat_map(|(suite, names)| {
         println!("== {} ({})", suite.name, names.len());
         names.iter().map(move |name| (suite, name))
@@ -113,7 +113,7 @@ fn run_pool<'a>(selections: impl Iterator<Item = &'a Selection> + Send, jobs: us
             scope.spawn(|| {
                 while let Some((suite, name)) = next_test() {
                     let result = execute::run_test(suite, name);
-                    if result.outcome != Outcome::Passed || result.duration >= SLOW_TEST {
+                    if result.outcome != TestOutcome::Passed || result.duration >= SLOW_TEST {
                         println!("{result}");
                     }
                     // The receiver outlives this scope.

@@ -1,4 +1,4 @@
-//! The test programs that Cargo has built, and how each is run.
+//! The test binaries that Cargo has built, and how each is run.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,7 +12,7 @@ const PROPTEST_SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");
 
 /// Which command runs a suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tier {
+pub(crate) enum SuiteTier {
     /// `make test`: needs neither root nor Go.
     Local,
     /// `make test-lab`: uses real components.
@@ -21,7 +21,7 @@ pub(crate) enum Tier {
 
 /// How the tests of a suite share the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scheduling {
+pub(crate) enum SuiteScheduling {
     /// The tests mostly wait, so several run at once, each in its own process.
     Parallel,
     /// Each test uses all cores, so no other test runs beside it.
@@ -30,25 +30,25 @@ pub(crate) enum Scheduling {
     SelfScheduled,
 }
 
-/// The suites that are not [`Tier::Local`] and [`Scheduling::Parallel`].
-const SPECIAL_SUITES: [(&str, Tier, Scheduling); 6] = [
-    ("scenarios", Tier::Local, Scheduling::Exclusive),
-    ("cases", Tier::Local, Scheduling::Exclusive),
-    ("simulation", Tier::Local, Scheduling::Exclusive),
-    ("proxmox", Tier::Lab, Scheduling::Parallel),
-    ("commands", Tier::Lab, Scheduling::Parallel),
-    ("e2e", Tier::Lab, Scheduling::SelfScheduled),
+/// The suites that are not [`SuiteTier::Local`] and [`SuiteScheduling::Parallel`].
+const SPECIAL_SUITES: [(&str, SuiteTier, SuiteScheduling); 6] = [
+    ("scenarios", SuiteTier::Local, SuiteScheduling::Exclusive),
+    ("cases", SuiteTier::Local, SuiteScheduling::Exclusive),
+    ("simulation", SuiteTier::Local, SuiteScheduling::Exclusive),
+    ("proxmox", SuiteTier::Lab, SuiteScheduling::Parallel),
+    ("commands", SuiteTier::Lab, SuiteScheduling::Parallel),
+    ("e2e", SuiteTier::Lab, SuiteScheduling::SelfScheduled),
 ];
 
-/// One test program.
+/// One test binary.
 #[derive(Debug)]
-pub(crate) struct Suite {
+pub(crate) struct TestSuite {
     /// The name of its Cargo target.
     pub(crate) name: String,
-    pub(crate) tier: Tier,
-    pub(crate) scheduling: Scheduling,
+    pub(crate) tier: SuiteTier,
+    pub(crate) scheduling: SuiteScheduling,
     executable: PathBuf,
-    package_folder: PathBuf,
+    package_dir: PathBuf,
 }
 
 /// A line of `cargo test --no-run --message-format=json`. Only artifacts have all of these fields.
@@ -71,33 +71,33 @@ struct CargoProfile {
 }
 
 /// Reads the suites from a file with Cargo's messages. They are sorted by name.
-pub(crate) fn read_suites(path: &Path) -> Result<Vec<Suite>, RunnerError> {
+pub(crate) fn read_suites(path: &Path) -> Result<Vec<TestSuite>, RunnerError> {
     let text = std::fs::read_to_string(path).map_err(RunnerError::io(path))?;
     let mut suites = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let message = serde_json::from_str(line);
         let message = message.map_err(|source| RunnerError::Json { path: path.to_owned(), line: index + 1, source })?;
-        suites.extend(Suite::from_message(message));
+        suites.extend(TestSuite::from_message(message));
     }
     suites.sort_by(|a, b| (&a.name, &a.executable).cmp(&(&b.name, &b.executable)));
     Ok(suites)
 }
 
-impl Suite {
-    fn from_message(message: CargoMessage) -> Option<Suite> {
+impl TestSuite {
+    fn from_message(message: CargoMessage) -> Option<TestSuite> {
         message.profile.filter(|profile| profile.test)?;
         let name = message.target?.name.replace('_', "-");
         let special = SPECIAL_SUITES.into_iter().find(|(special, _, _)| *special == name);
-        let (_, tier, scheduling) = special.unwrap_or(("", Tier::Local, Scheduling::Parallel));
-        let package_folder = message.manifest_path?.parent()?.to_owned();
-        Some(Suite { name, tier, scheduling, executable: message.executable?, package_folder })
+        let (_, tier, scheduling) = special.unwrap_or(("", SuiteTier::Local, SuiteScheduling::Parallel));
+        let package_dir = message.manifest_path?.parent()?.to_owned();
+        Some(TestSuite { name, tier, scheduling, executable: message.executable?, package_dir })
     }
 
-    /// Returns a command that runs the program in its package's folder, as `cargo test` does.
+    /// Returns a command that runs the binary in its package's directory, as `cargo test` does.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.executable);
-        command.current_dir(&self.package_folder).stdin(Stdio::null());
-        // With one of these, the simulation would play something else than its tests.
+        command.current_dir(&self.package_dir).stdin(Stdio::null());
+        // Any of these would make the simulation run something other than its tests.
         command.env_remove("SEED").env_remove("SEEDS").env_remove("WITHOUT");
         let (variable, seed) = PROPTEST_SEED;
         if std::env::var_os(variable).is_none() {

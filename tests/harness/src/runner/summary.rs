@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use defib_harness::{Outcome, TestResult};
+use defib_harness::{TestOutcome, TestResult};
 
 const SLOWEST_SHOWN: usize = 10;
 
 /// The results of a run, each with the name of its suite.
-pub(crate) struct Summary {
+pub(crate) struct TestSummary {
     pub(crate) results: Vec<(String, TestResult)>,
     pub(crate) wall_time: Duration,
 }
 
-impl Summary {
-    pub(crate) fn failed(&self) -> usize {
-        self.results.iter().filter(|(_, result)| matches!(result.outcome, Outcome::Failed(_))).count()
+impl TestSummary {
+    pub(crate) fn failed_count(&self) -> usize {
+        self.results.iter().filter(|(_, result)| matches!(result.outcome, TestOutcome::Failed(_))).count()
     }
 
     fn write_suites(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,7 +47,7 @@ impl Summary {
     }
 }
 
-impl fmt::Display for Summary {
+impl fmt::Display for TestSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_suites(f)?;
         self.write_slowest(f)?;
@@ -55,15 +55,15 @@ impl fmt::Display for Summary {
         let mut skipped = 0;
         for (suite, result) in &self.results {
             match &result.outcome {
-                Outcome::Passed => {}
-                Outcome::Failed(_) => writeln!(f, "FAILED   {suite} {}", result.name)?,
-                Outcome::Skipped(reason) => {
+                TestOutcome::Passed => {}
+                TestOutcome::Failed(_) => writeln!(f, "FAILED   {suite} {}", result.name)?,
+                TestOutcome::Skipped(reason) => {
                     skipped += 1;
                     writeln!(f, "skipped  {suite} {}: {reason}", result.name)?;
                 }
             }
         }
-        let (failed, seconds) = (self.failed(), self.wall_time.as_secs());
+        let (failed, seconds) = (self.failed_count(), self.wall_time.as_secs());
         writeln!(f, "The tests took {} min {} s.", seconds / 60, seconds % 60)?;
         write!(f, "{} passed, {failed} failed, {skipped} skipped", self.results.len() - failed - skipped)
     }

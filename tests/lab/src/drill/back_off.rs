@@ -1,209 +1,233 @@
 //! The drill `back-off`: the operational end of incident A.
 //!
-//! cp3 freezes whole and cp2's etcd hangs, so quorum and VIP are lost, and nothing may be done about it. Meanwhile the
-//! API servers of cp1 and cp2 are killed as soon as they run, until both kubelets wait for 160 s or more between two
-//! attempts. Then cp2's etcd thaws: quorum is back, and the API servers sit out a back-off whose cause is over. One
-//! restart of one kubelet ends it; the cluster alone waits. Left out: judging (`judge`), and cp3, which stays frozen to
-//! the end.
+//! cp3 freezes completely and cp2's etcd hangs, so quorum and the VIP are lost, and no action is allowed. Meanwhile the
+//! API servers of cp1 and cp2 are killed as soon as they run, until both kubelets back off for 160 s or more. Then
+//! cp2's etcd resumes: quorum is back, but the API servers wait out a back-off whose cause is gone. One kubelet restart
+//! ends it; without defib the cluster waits. cp3 stays frozen to the end. The result is evaluated in `judge`.
 
 use std::time::Duration;
 
 use super::DrillError;
-use super::clock::{UnixMs, now_ms, wait};
-use super::journal::Journal;
-use super::judge::{self, Evidence, Expected, Verdict};
+use super::clock::{UnixMs, now_ms, poll_until};
+use super::context::{DrillContext, VIP_TARGET};
+use super::journal::DrillJournal;
 use super::kubelet_log::KubeletLog;
-use super::probe::{Sight, Tracks};
-use super::stage::{Stage, VIP_TARGET};
-use super::story::Voice;
-use crate::layout::{Node, Part};
+use super::probe::{ReadyzResult, TargetStates};
+use super::timeline::TimelineSource;
+use super::verdict::{self, DrillEvidence, DrillVerdict, ExpectedAction};
+use crate::layout::{LabComponent, LabNode};
 
 /// The drill's name.
 pub(super) const NAME: &str = "back-off";
-const FROZEN: Node = Node::Cp3;
-const HUNG: Node = Node::Cp2;
-const VICTIMS: [Node; 2] = [Node::Cp1, Node::Cp2];
+const FROZEN: LabNode = LabNode::Cp3;
+const HUNG: LabNode = LabNode::Cp2;
+const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
 /// What defib should do.
-const EXPECTED: [Expected; 1] =
-    [Expected { action: "restart-service kubelet", nodes: &["cp1", "cp2"], relieves: false }];
+const EXPECTED: [ExpectedAction; 1] =
+    [ExpectedAction { action: "restart-service kubelet", nodes: &["cp1", "cp2"], relieves: false }];
 /// The back-off that both kubelets must have reached: the one before the longest (10, 20, 40, 80, 160, 300 s), or the
 /// longest where the lab's kubelets wait for less.
-const DEPTH_S: u64 = 160;
-/// The cluster alone must take at least this long, or the back-off was not what delayed it.
-const ALONE_MS_MIN: u64 = 120_000;
+const TARGET_BACK_OFF_S: u64 = 160;
+/// Without defib, recovery must take at least this long, or the back-off was not what delayed it.
+const MIN_UNAIDED_MS: u64 = 120_000;
 
 /// Until the lab is healthy at the start, also after a heal that restarted its kubelets.
 const HEALTHY_DEADLINE: Duration = Duration::from_secs(180);
 /// Until defib says that it is ready.
 const DEFIB_DEADLINE: Duration = Duration::from_secs(30);
 /// How long defib watches a healthy cluster before the first fault: several rounds of its slowest probe.
-const QUIET: Duration = Duration::from_secs(12);
-/// Until nothing answers any more: the API servers' own etcd timeouts, and kube-vip's renew deadline of 10 s.
+const WARM_UP: Duration = Duration::from_secs(12);
+/// Until nothing responds any more: the API servers' own etcd timeouts, and kube-vip's renew deadline of 10 s.
 const LOST_DEADLINE: Duration = Duration::from_secs(60);
-/// Until both back-offs are deep enough; about 180 s are usual.
-const DEPTH_DEADLINE: Duration = Duration::from_secs(480);
-/// Until the VIP serves again, with defib: half of what an API server alone takes.
+/// Until both back-offs are long enough; usually about 180 s.
+const BACK_OFF_DEADLINE: Duration = Duration::from_secs(480);
+/// Until the VIP serves again with defib: half of what an API server takes unaided.
 const RESTORED_DEADLINE: Duration = Duration::from_secs(90);
-/// The same without defib: the longest back-off, a lease, and room.
-const ALONE_DEADLINE: Duration = Duration::from_secs(420);
-/// Until defib has verified what it did: it watches for 20 s after the cure.
+/// The same without defib: the longest back-off, a lease, and a margin.
+const UNAIDED_DEADLINE: Duration = Duration::from_secs(420);
+/// Until defib has verified its action: it watches for 20 s after the repair.
 const VERIFIED_DEADLINE: Duration = Duration::from_secs(90);
 
-/// Breaks, waits, watches; gives the verdict. Leaves the faults to be healed by the caller.
-pub(super) fn perform(stage: &mut Stage<'_>) -> Result<Verdict, DrillError> {
-    let story = stage.story.clone();
-    let say = |line: &str| story.say(Voice::Milestone, line);
-    let began = observe(stage)?;
-    say("✓ the cluster is healthy. Times count from the first fault");
+/// Injects the faults, observes the recovery, and returns the verdict. The caller must heal the faults.
+pub(super) fn perform(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+    let timeline = context.timeline.clone();
+    let milestone = |line: &str| timeline.log(TimelineSource::Milestone, line);
+    let started_at = start_observing(context)?;
+    milestone("✓ the cluster is healthy. Times count from the first fault");
 
-    let mut victims = VICTIMS.map(|node| Victim::of(stage, node));
+    let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
     let first_fault = now_ms();
-    story.first_fault(first_fault);
-    stage.freeze(FROZEN)?;
-    say(&format!("! {FROZEN} freezes: its processes and its network stop"));
-    stage.hang_etcd(HUNG)?;
-    say(&format!("✗ etcd on {HUNG} hangs: etcd has lost its quorum"));
-    stage.probes.wait("the API servers and the VIP to be lost", LOST_DEADLINE, none_ready)?;
-    say("✗ the API is down. The API servers of cp1 and cp2 now crash after each start, for about three minutes");
+    timeline.set_first_fault(first_fault);
+    context.freeze(FROZEN)?;
+    milestone(&format!("! {FROZEN} freezes: its processes and its network stop"));
+    context.hang_etcd(HUNG)?;
+    milestone(&format!("✗ etcd on {HUNG} hangs: etcd has lost its quorum"));
+    context.probes.wait("the API servers and the VIP to be lost", LOST_DEADLINE, none_ready)?;
+    milestone("✗ the API is down. The API servers of cp1 and cp2 now crash after each start, for about three minutes");
 
-    let cap_s = stage.back_off_cap_s();
-    let depth_s = cap_s.map_or(DEPTH_S, |cap_s| cap_s.min(DEPTH_S));
-    wait("the longest back-offs but one in both kubelets' logs", DEPTH_DEADLINE, || {
-        contend(stage, &mut victims, depth_s).map(|deep| deep.then_some(())).transpose()
+    let cap_s = context.back_off_cap_s();
+    let back_off_s = cap_s.map_or(TARGET_BACK_OFF_S, |cap_s| cap_s.min(TARGET_BACK_OFF_S));
+    poll_until("the longest back-offs but one in both kubelets' logs", BACK_OFF_DEADLINE, || {
+        advance_crash_loops(context, &mut crash_loops, back_off_s).map(|reached| reached.then_some(())).transpose()
     })??;
 
-    let relief = now_ms();
-    stage.probes.forget();
-    stage.thaw_etcd(HUNG)?;
-    say(&format!("! etcd on {HUNG} continues, and quorum is back. But both API servers stay in CrashLoopBackOff"));
-    let deadline = if stage.with_defib() { RESTORED_DEADLINE } else { ALONE_DEADLINE };
-    let next_attempt = victims.iter().filter_map(Victim::next_attempt).min();
-    let (api_ready, restored) = watch_return(stage, relief, deadline);
+    let relieved_at = now_ms();
+    context.probes.reset_streaks();
+    context.thaw_etcd(HUNG)?;
+    milestone(&format!(
+        "! etcd on {HUNG} continues, and quorum is back. But both API servers stay in CrashLoopBackOff"
+    ));
+    let deadline = if context.with_defib() { RESTORED_DEADLINE } else { UNAIDED_DEADLINE };
+    let next_attempt = crash_loops.iter().filter_map(CrashLoop::next_attempt).min();
+    let (api_ready, restored) = await_recovery(context, relieved_at, deadline);
     if restored.is_some() {
-        say("✓ the API has worked at the VIP for 10 s");
+        milestone("✓ the API has worked at the VIP for 10 s");
     }
-    await_verification(stage)?;
-    stage.stop_defib();
-    let evidence = Evidence {
+    await_verification(context)?;
+    context.stop_defib();
+    let evidence = DrillEvidence {
         drill: NAME,
-        expected: stage.with_defib().then_some(&EXPECTED),
-        alone_ms_min: if cap_s.is_none() { ALONE_MS_MIN } else { 0 },
+        expected: context.with_defib().then_some(&EXPECTED),
+        min_unassisted_ms: if cap_s.is_none() { MIN_UNAIDED_MS } else { 0 },
         first_fault,
-        relief,
-        api_ready,
-        restored,
-        calls: stage.mutating_calls(began)?,
-        journal: if stage.with_defib() { Journal::read(&stage.journal())? } else { Journal::default() },
+        relieved_at,
+        api_ready_at: api_ready,
+        restored_at: restored,
+        calls: context.mutating_calls(started_at)?,
+        journal: if context.with_defib() {
+            DrillJournal::read(&context.journal_path())?
+        } else {
+            DrillJournal::default()
+        },
     };
-    Ok(Verdict { back_off_left_ms: next_attempt.map(|at| at.saturating_sub(relief)), ..judge::judge(&evidence) })
+    Ok(DrillVerdict {
+        back_off_left_ms: next_attempt.map(|at| at.saturating_sub(relieved_at)),
+        ..verdict::evaluate_drill(&evidence)
+    })
 }
 
-/// Waits until the cluster is healthy, starts defib, and lets it see that. From when on every call to a node counts.
-pub(super) fn observe(stage: &mut Stage<'_>) -> Result<UnixMs, DrillError> {
-    stage.story.say(Voice::Lab, "waits until every API server and the VIP are ready");
-    stage.probes.wait("every API server and the VIP to be ready", HEALTHY_DEADLINE, all_ready)?;
-    let began = now_ms();
-    if !stage.with_defib() {
-        return Ok(began);
+/// Waits until the cluster is healthy, starts defib, and lets it observe the healthy cluster. Returns the time from
+/// which calls to nodes count.
+pub(super) fn start_observing(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
+    context.timeline.log(TimelineSource::Lab, "waits until every API server and the VIP are ready");
+    context.probes.wait("every API server and the VIP to be ready", HEALTHY_DEADLINE, all_ready)?;
+    let started_at = now_ms();
+    if !context.with_defib() {
+        return Ok(started_at);
     }
-    stage.start_defib()?;
-    wait("defib's /readyz", DEFIB_DEADLINE, || match stage.check_defib() {
-        Err(ended) => Some(Err(ended)),
-        Ok(()) => stage.defib_is_ready().then_some(Ok(())),
+    context.start_defib()?;
+    poll_until("defib's /readyz", DEFIB_DEADLINE, || match context.check_defib() {
+        Err(exited) => Some(Err(exited)),
+        Ok(()) => context.defib_is_ready().then_some(Ok(())),
     })??;
-    stage.story.say(Voice::Lab, format!("defib watches the healthy cluster for {} s", QUIET.as_secs()));
-    std::thread::sleep(QUIET);
-    Ok(began)
+    context.timeline.log(TimelineSource::Lab, format!("defib watches the healthy cluster for {} s", WARM_UP.as_secs()));
+    std::thread::sleep(WARM_UP);
+    Ok(started_at)
 }
 
-/// A node whose API server dies young, and how deep its kubelet's back-off is.
-pub(super) struct Victim {
-    node: Node,
+/// A node whose API server is killed after each start, and its kubelet's back-off.
+pub(super) struct CrashLoop {
+    node: LabNode,
     log: KubeletLog,
-    told_s: u64,
+    reported_back_off_s: u64,
     /// When the API server was last killed.
     killed_at: Option<UnixMs>,
 }
 
-impl Victim {
-    /// Counts from now on.
-    pub(super) fn of(stage: &Stage<'_>, node: Node) -> Self {
-        Self { node, log: KubeletLog::from_end(stage.layout.log(node, Part::Kubelet)), told_s: 0, killed_at: None }
+impl CrashLoop {
+    /// Starts following the kubelet's log from its current end.
+    pub(super) fn new(context: &DrillContext<'_>, node: LabNode) -> Self {
+        Self {
+            node,
+            log: KubeletLog::from_end(context.layout.log(node, LabComponent::Kubelet)),
+            reported_back_off_s: 0,
+            killed_at: None,
+        }
     }
 
     /// When the kubelet starts the API server again by itself. Its back-off counts from the container's exit.
     fn next_attempt(&self) -> Option<UnixMs> {
-        Some(self.killed_at? + self.told_s * 1_000)
+        Some(self.killed_at? + self.reported_back_off_s * 1_000)
     }
 }
 
-/// One round of the contention: kills what runs; true once every log tells of a back-off that is deep enough.
-pub(super) fn contend(stage: &mut Stage<'_>, victims: &mut [Victim], enough_s: u64) -> Result<bool, DrillError> {
-    stage.check_defib()?;
-    let mut deep = true;
-    for (index, victim) in victims.iter_mut().enumerate() {
-        let node = victim.node;
-        if stage.kill_api_server(node)? {
-            victim.killed_at = Some(now_ms());
+/// Kills the API servers that run. Returns `true` once every kubelet log shows a back-off of at least `target_s`.
+pub(super) fn advance_crash_loops(
+    context: &mut DrillContext<'_>,
+    crash_loops: &mut [CrashLoop],
+    target_s: u64,
+) -> Result<bool, DrillError> {
+    context.check_defib()?;
+    let mut reached = true;
+    for (index, crash_loop) in crash_loops.iter_mut().enumerate() {
+        let node = crash_loop.node;
+        if context.kill_api_server(node)? {
+            crash_loop.killed_at = Some(now_ms());
         }
-        let depth_s = victim.log.deepest_s().map_err(DrillError::KubeletLog)?;
-        if depth_s > victim.told_s {
-            victim.told_s = depth_s;
-            let line = format!("! CrashLoopBackOff on {node}: the kubelet waits {depth_s} s");
-            stage.story.say(if index == 0 { Voice::Milestone } else { Voice::Lab }, line);
+        let back_off_s = crash_loop.log.max_back_off_s().map_err(DrillError::KubeletLog)?;
+        if back_off_s > crash_loop.reported_back_off_s {
+            crash_loop.reported_back_off_s = back_off_s;
+            let line = format!("! CrashLoopBackOff on {node}: the kubelet waits {back_off_s} s");
+            context.timeline.log(if index == 0 { TimelineSource::Milestone } else { TimelineSource::Lab }, line);
         }
-        deep &= depth_s >= enough_s;
+        reached &= back_off_s >= target_s;
     }
-    Ok(deep)
+    Ok(reached)
 }
 
-/// When an API server first was ready, and when the VIP came back to stay, if it did by the deadline.
-pub(super) fn watch_return(stage: &Stage<'_>, relief: UnixMs, deadline: Duration) -> (Option<UnixMs>, Option<UnixMs>) {
+/// Returns when an API server first became ready, and when the VIP recovered for good, if it did by the deadline.
+pub(super) fn await_recovery(
+    context: &DrillContext<'_>,
+    relieved_at: UnixMs,
+    deadline: Duration,
+) -> (Option<UnixMs>, Option<UnixMs>) {
     // A VIP that came back at the last moment still needs its ten seconds.
-    let seen =
-        stage.probes.wait("the VIP to serve again, and to go on", deadline + Duration::from_secs(11), |tracks| {
-            tracks.get(VIP_TARGET).and_then(|track| track.steady.restored())
+    let result =
+        context.probes.wait("the VIP to serve again, and to go on", deadline + Duration::from_secs(11), |tracks| {
+            tracks.get(VIP_TARGET).and_then(|track| track.streak.restored_at())
         });
-    let last = relief + u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
-    let restored = match seen {
-        Ok(at) if at <= last => Some(at),
+    let latest_allowed = relieved_at + u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
+    let restored = match result {
+        Ok(at) if at <= latest_allowed => Some(at),
         Ok(_) => None,
-        Err(late) => {
-            stage.story.say(Voice::Lab, format!("gives up: {late}"));
+        Err(timeout) => {
+            context.timeline.log(TimelineSource::Lab, format!("gives up: {timeout}"));
             None
         }
     };
-    let ready = |tracks: &Tracks| Node::ALL.iter().filter_map(|node| tracks.get(node.name())?.first_good).min();
-    (stage.probes.look(ready), restored)
+    let ready = |tracks: &TargetStates| {
+        LabNode::CONTROL_PLANES.iter().filter_map(|node| tracks.get(node.name())?.first_success).min()
+    };
+    (context.probes.inspect(ready), restored)
 }
 
-/// defib goes on until it has verified what it did; that it has not is told, and seen in the outcomes.
-pub(super) fn await_verification(stage: &mut Stage<'_>) -> Result<(), DrillError> {
-    if !stage.with_defib() {
+/// Lets defib run until it has verified its action. A timeout is reported in the timeline and shows in the outcomes.
+pub(super) fn await_verification(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
+    if !context.with_defib() {
         return Ok(());
     }
-    let path = stage.journal();
-    let settled = wait("defib to have verified what it did", VERIFIED_DEADLINE, || match stage.check_defib() {
-        Err(ended) => Some(Err(ended)),
-        Ok(()) => Journal::read(&path)
-            .map(|journal| journal.is_settled(judge::SUBJECT).then_some(()))
+    let path = context.journal_path();
+    let settled = poll_until("defib to have verified what it did", VERIFIED_DEADLINE, || match context.check_defib() {
+        Err(exited) => Some(Err(exited)),
+        Ok(()) => DrillJournal::read(&path)
+            .map(|journal| journal.is_settled(verdict::SUBJECT_FINDING).then_some(()))
             .map_err(Into::into)
             .transpose(),
     });
     match settled {
-        Ok(done) => done,
-        Err(late) => {
-            stage.story.say(Voice::Lab, format!("goes on: {late}"));
+        Ok(result) => result,
+        Err(timeout) => {
+            context.timeline.log(TimelineSource::Lab, format!("goes on: {timeout}"));
             Ok(())
         }
     }
 }
 
 /// Every API server and the VIP are ready.
-pub(super) fn all_ready(tracks: &Tracks) -> Option<()> {
-    (tracks.len() == 4 && tracks.values().all(|track| track.sight == Some(Sight::Ready))).then_some(())
+pub(super) fn all_ready(tracks: &TargetStates) -> Option<()> {
+    (tracks.len() == 4 && tracks.values().all(|track| track.latest == Some(ReadyzResult::Ready))).then_some(())
 }
 
-fn none_ready(tracks: &Tracks) -> Option<()> {
-    tracks.values().all(|track| track.sight != Some(Sight::Ready)).then_some(())
+fn none_ready(tracks: &TargetStates) -> Option<()> {
+    tracks.values().all(|track| track.latest != Some(ReadyzResult::Ready)).then_some(())
 }

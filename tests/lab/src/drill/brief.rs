@@ -1,31 +1,30 @@
-//! The short form of a drill's story, for `make demo`: the faults, the root cause, the repair and its result.
+//! The short form of a drill's timeline, for `make demo`: the faults, the root cause, the repair and its result.
 //!
-//! It selects from the lines of the full story, rephrases those of defib's daemon, and wraps them for a terminal. The
-//! number of lines is bounded, whatever the cluster does.
+//! Selects lines from the full timeline, rephrases those of defib's daemon, and wraps them for a terminal. The number
+//! of lines is bounded, whatever the cluster does.
 
 use std::collections::BTreeSet;
 
-use super::story::Voice;
+use super::timeline::TimelineSource;
 
 const COLUMNS: usize = 80;
 /// The width of the time and the speaker.
 const INDENT: usize = 20;
 /// No further events are shown after this many lines. `make demo` prints at most 60 in all.
-pub(super) const LINES_MAX: usize = 44;
+pub(super) const MAX_LINES: usize = 44;
 /// Events that are only context use at most this many lines, so that the repair always fits.
-const CONTEXT_LINES_MAX: usize = 16;
+const MAX_CONTEXT_LINES: usize = 16;
 
 /// Selects and formats the events.
 #[derive(Default)]
-pub(super) struct Brief {
+pub(super) struct BriefTimeline {
     /// The topics that were shown. Each is shown once.
     topics: BTreeSet<String>,
     lines: usize,
     context_lines: usize,
 }
 
-/// One thing that happened.
-struct Event {
+struct BriefEvent {
     speaker: &'static str,
     text: String,
     /// Further events with this topic are not shown.
@@ -33,27 +32,27 @@ struct Event {
     is_context: bool,
 }
 
-impl Event {
-    fn main(speaker: &'static str, text: String) -> Event {
-        Event { speaker, topic: text.clone(), text, is_context: false }
+impl BriefEvent {
+    fn main(speaker: &'static str, text: String) -> BriefEvent {
+        BriefEvent { speaker, topic: text.clone(), text, is_context: false }
     }
 
-    fn context(speaker: &'static str, topic: &str, text: String) -> Event {
-        Event { speaker, text, topic: topic.to_owned(), is_context: true }
+    fn context(speaker: &'static str, topic: &str, text: String) -> BriefEvent {
+        BriefEvent { speaker, text, topic: topic.to_owned(), is_context: true }
     }
 }
 
-impl Brief {
-    /// Returns the text to show for a line of the full story, if any. `time` is the time since the first fault.
-    pub(super) fn select(&mut self, time: &str, voice: Voice, line: &str) -> Option<String> {
-        let event = match voice {
-            Voice::Milestone => Event::main("cluster", line.to_owned()),
-            Voice::Defib => daemon_event(line)?,
-            Voice::Lab | Voice::Probe => return None,
+impl BriefTimeline {
+    /// Returns the text to show for a line of the full timeline, if any. `time` is the time since the first fault.
+    pub(super) fn select(&mut self, time: &str, source: TimelineSource, line: &str) -> Option<String> {
+        let event = match source {
+            TimelineSource::Milestone => BriefEvent::main("cluster", line.to_owned()),
+            TimelineSource::Defib => daemon_event(line)?,
+            TimelineSource::Lab | TimelineSource::Probe => return None,
         };
         let lines = wrap(&format!("{time:>9}  {:<8}", event.speaker), &event.text);
         let context_lines = self.context_lines + if event.is_context { lines.len() } else { 0 };
-        let fits = self.lines + lines.len() <= LINES_MAX && context_lines <= CONTEXT_LINES_MAX;
+        let fits = self.lines + lines.len() <= MAX_LINES && context_lines <= MAX_CONTEXT_LINES;
         if !fits || !self.topics.insert(event.topic) {
             return None;
         }
@@ -64,7 +63,7 @@ impl Brief {
 }
 
 /// Rephrases a line of `defib run`, which has the form `TIME LABEL TEXT`.
-fn daemon_event(line: &str) -> Option<Event> {
+fn daemon_event(line: &str) -> Option<BriefEvent> {
     let (label, text) = line.split_once(' ')?.1.split_once(' ')?;
     let (subject, detail) = text.trim_start().split_once(": ")?;
     let words: Vec<&str> = subject.split(' ').collect();
@@ -72,19 +71,19 @@ fn daemon_event(line: &str) -> Option<Event> {
         ("incident", _) => {
             let root = detail.split_once("root ")?.1.trim_start_matches("is ").split([';', ',']).next()?;
             let (finding, node) = root.split_once(' ').unwrap_or((root, "cluster"));
-            let place = if node == "cluster" { String::new() } else { format!(" on {node}") };
-            Event::context("defib", finding, format!("names a root cause: {finding}{place}"))
+            let location = if node == "cluster" { String::new() } else { format!(" on {node}") };
+            BriefEvent::context("defib", finding, format!("names a root cause: {finding}{location}"))
         }
         ("hold", ["restart-kubelet", node]) => {
             let reason = detail.strip_prefix("quorum: ")?.split("; ").next()?;
-            Event::context("defib", "quorum", format!("does not restart the kubelet on {node} yet: {reason}"))
+            BriefEvent::context("defib", "quorum", format!("does not restart the kubelet on {node} yet: {reason}"))
         }
         ("decision", [_, playbook, "on", node, ..]) => {
             let checks = detail.split([';', ',']).next()?;
-            Event::main("defib", format!("runs the playbook {playbook} on {node}: {checks}"))
+            BriefEvent::main("defib", format!("runs the playbook {playbook} on {node}: {checks}"))
         }
-        ("run", [_, "recovered"]) => Event::main("defib", "verified the repair".to_owned()),
-        ("run", [_, state]) => Event::main("defib", format!("the playbook ended ({state}): {detail}")),
+        ("run", [_, "recovered"]) => BriefEvent::main("defib", "verified the repair".to_owned()),
+        ("run", [_, state]) => BriefEvent::main("defib", format!("the playbook ended ({state}): {detail}")),
         _ => return None,
     })
 }
@@ -112,10 +111,10 @@ mod tests {
 
     #[test]
     fn the_repair_is_shown_and_other_blocked_playbooks_are_not() {
-        let mut brief = Brief::default();
-        let hold = "17:03:40Z hold      reboot-wedged cp1: authority: it is not allowed; allow it";
-        assert_eq!(brief.select("1.0 s", Voice::Defib, hold), None);
-        let shown = brief.select("190.2 s", Voice::Defib, DECISION).unwrap();
+        let mut brief = BriefTimeline::default();
+        let blocker = "17:03:40Z hold      reboot-wedged cp1: authority: it is not allowed; allow it";
+        assert_eq!(brief.select("1.0 s", TimelineSource::Defib, blocker), None);
+        let shown = brief.select("190.2 s", TimelineSource::Defib, DECISION).unwrap();
         let expected =
             "  190.2 s  defib    runs the playbook restart-kubelet on cp2: all 15 checks\n                    passed";
         assert_eq!(shown, expected);
@@ -123,22 +122,26 @@ mod tests {
 
     #[test]
     fn a_root_cause_is_shown_once() {
-        let mut brief = Brief::default();
+        let mut brief = BriefTimeline::default();
         let line = "17:03:37Z incident  I-1 open: root apiserver-hung cp2";
-        assert!(brief.select("5.0 s", Voice::Defib, line).unwrap().ends_with("root cause: apiserver-hung on cp2"));
-        assert_eq!(brief.select("6.0 s", Voice::Defib, line), None);
+        assert!(
+            brief.select("5.0 s", TimelineSource::Defib, line).unwrap().ends_with("root cause: apiserver-hung on cp2")
+        );
+        assert_eq!(brief.select("6.0 s", TimelineSource::Defib, line), None);
     }
 
     #[test]
     fn a_noisy_outage_leaves_room_for_the_repair_and_stays_within_the_limit() {
-        let mut brief = Brief::default();
+        let mut brief = BriefTimeline::default();
         let mut shown = Vec::new();
         for number in 0..500 {
             let line = format!("17:03:37Z incident  I-1 open: root finding-{number} cp2");
-            shown.extend(brief.select("5.0 s", Voice::Defib, &line));
+            shown.extend(brief.select("5.0 s", TimelineSource::Defib, &line));
         }
-        shown.push(brief.select("9.0 s", Voice::Defib, DECISION).unwrap());
-        shown.extend((0..500).filter_map(|number| brief.select("9.0 s", Voice::Milestone, &format!("event {number}"))));
-        assert_eq!(shown.join("\n").lines().count(), LINES_MAX);
+        shown.push(brief.select("9.0 s", TimelineSource::Defib, DECISION).unwrap());
+        shown.extend(
+            (0..500).filter_map(|number| brief.select("9.0 s", TimelineSource::Milestone, &format!("event {number}"))),
+        );
+        assert_eq!(shown.join("\n").lines().count(), MAX_LINES);
     }
 }

@@ -1,7 +1,8 @@
-//! A client of defib's lifeline: what `kubectl` and controllers would see through it.
+//! A client of defib's API fallback, which sees what `kubectl` and controllers would see through it.
 //!
-//! On the ops host, sharing nothing with defib: it asks over connections of its own all the time, holds others with a
-//! question each second, and watches leases over one more. What failed is kept with its time. Left out: judging it.
+//! Runs on the ops host and shares nothing with defib. It continuously sends requests over new connections, keeps other
+//! connections open with one request per second, and watches leases over one more. Failures are recorded with their
+//! time and evaluated elsewhere.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,86 +14,85 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::clock::{UnixMs, now_ms};
-use super::probe::ProbeError;
-use super::story::{Story, Voice};
-use crate::https::HttpsClient;
+use super::probe::LabProbeError;
+use super::timeline::{DrillTimeline, TimelineSource};
+use crate::https::LabHttpsClient;
 
-/// Between the beginnings of two questions over connections of their own.
-const ASK_EVERY: Duration = Duration::from_millis(100);
-/// For a whole question: connection, TLS, answer.
-const ASK_DEADLINE: Duration = Duration::from_secs(1);
-/// Between two questions over a held connection.
-const HELD_EVERY: Duration = Duration::from_secs(1);
-/// A held connection's answer may take this long: the lab is one machine, and busy.
-const HELD_DEADLINE: Duration = Duration::from_secs(5);
-/// So many are held, the watch not counted.
-const HELD: u64 = 20;
-/// What is asked: an object, through authentication and etcd.
-const OBJECT: &str = "/api/v1/namespaces/kube-system";
-/// What is watched: controllers renew theirs every two seconds.
-const WATCH: &str = "/apis/coordination.k8s.io/v1/leases?watch=true";
+/// The interval between requests over new connections.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout of a whole request: connection, TLS and response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between requests over a persistent connection.
+const PERSISTENT_INTERVAL: Duration = Duration::from_secs(1);
+/// The response timeout on a persistent connection; long, because the lab is one busy machine.
+const PERSISTENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of persistent connections, excluding the watch.
+const PERSISTENT_CONNECTIONS: u64 = 20;
+/// The requested object, which exercises authentication and etcd.
+const OBJECT_PATH: &str = "/api/v1/namespaces/kube-system";
+/// The watched leases, which controllers renew every two seconds.
+const WATCH_PATH: &str = "/apis/coordination.k8s.io/v1/leases?watch=true";
 /// The most failures that are kept.
-const FAILURES_MAX: usize = 10_000;
+const MAX_FAILURES: usize = 10_000;
 
-/// What was seen so far.
+/// The client's statistics so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
-    /// Questions over connections of their own.
-    pub(super) asked: u64,
-    /// When each that failed was given up.
+pub(super) struct FallbackClientStats {
+    /// Requests over new connections.
+    pub(super) requests: u64,
+    /// The time of each failed request.
     pub(super) failures: Vec<UnixMs>,
-    /// Held connections that were open, the watch included.
-    pub(super) held: u64,
-    /// Those that broke.
+    /// Persistent connections that were opened, including the watch.
+    pub(super) persistent: u64,
+    /// Persistent connections that broke.
     pub(super) broken: u64,
-    /// Bytes of events that the watch brought.
+    /// Bytes of events received by the watch.
     pub(super) watched_bytes: u64,
 }
 
-/// A running client; it ends when this is dropped.
-pub(super) struct Client {
-    seen: Arc<Mutex<Seen>>,
+/// A running client, stopped on drop.
+pub(super) struct FallbackClient {
+    stats: Arc<Mutex<FallbackClientStats>>,
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Client {
-    /// Begins to ask `address` with `client`, on a thread that has called `enter` to join the ops host.
+impl FallbackClient {
+    /// Starts sending requests to `address` on a new thread, which first calls `enter` to join the ops host.
     pub(super) fn start(
         address: SocketAddr,
-        client: HttpsClient,
-        story: Arc<Story>,
+        client: LabHttpsClient,
+        timeline: Arc<DrillTimeline>,
         enter: impl FnOnce() -> Result<(), Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
-    ) -> Result<Self, ProbeError> {
-        let seen = Arc::new(Mutex::new(Seen::default()));
+    ) -> Result<Self, LabProbeError> {
+        let stats = Arc::new(Mutex::new(FallbackClientStats::default()));
         let (stop, stopped) = watch::channel(false);
-        let shared = Arc::clone(&seen);
-        let (say, entered) = std::sync::mpsc::sync_channel(1);
+        let shared = Arc::clone(&stats);
+        let (started, entered) = std::sync::mpsc::sync_channel(1);
         let work = move || {
-            let runtime = enter().map_err(ProbeError::Enter).and_then(|()| {
-                tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ProbeError::Start)
+            let runtime = enter().map_err(LabProbeError::Enter).and_then(|()| {
+                tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LabProbeError::Start)
             });
             match runtime {
                 Ok(runtime) => {
-                    let _ = say.send(Ok(()));
-                    runtime.block_on(all(address, client, shared, story, stopped));
+                    let _ = started.send(Ok(()));
+                    runtime.block_on(run_tasks(address, client, shared, timeline, stopped));
                 }
-                Err(e) => drop(say.send(Err(e))),
+                Err(e) => drop(started.send(Err(e))),
             }
         };
-        let thread = std::thread::Builder::new().name("client".to_owned()).spawn(work).map_err(ProbeError::Start)?;
+        let thread = std::thread::Builder::new().name("client".to_owned()).spawn(work).map_err(LabProbeError::Start)?;
         let gone = || std::io::Error::other("the thread ended at once");
-        entered.recv().map_err(|_| ProbeError::Start(gone()))??;
-        Ok(Self { seen, stop, thread: Some(thread) })
+        entered.recv().map_err(|_| LabProbeError::Start(gone()))??;
+        Ok(Self { stats, stop, thread: Some(thread) })
     }
 
-    /// What was seen so far.
-    pub(super) fn seen(&self) -> Seen {
-        lock(&self.seen).clone()
+    pub(super) fn stats(&self) -> FallbackClientStats {
+        lock(&self.stats).clone()
     }
 }
 
-impl Drop for Client {
+impl Drop for FallbackClient {
     fn drop(&mut self) {
         let _ = self.stop.send(true);
         if let Some(thread) = self.thread.take() {
@@ -101,62 +101,77 @@ impl Drop for Client {
     }
 }
 
-async fn all(
+async fn run_tasks(
     address: SocketAddr,
-    client: HttpsClient,
-    seen: Arc<Mutex<Seen>>,
-    story: Arc<Story>,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut tasks = JoinSet::new();
-    tasks.spawn(ask(address, client.clone(), Arc::clone(&seen), Arc::clone(&story)));
-    for _ in 0..HELD {
-        tasks.spawn(hold(address, client.clone(), Arc::clone(&seen), Arc::clone(&story)));
+    tasks.spawn(send_requests(address, client.clone(), Arc::clone(&stats), Arc::clone(&timeline)));
+    for _ in 0..PERSISTENT_CONNECTIONS {
+        tasks.spawn(keep_connection(address, client.clone(), Arc::clone(&stats), Arc::clone(&timeline)));
     }
-    tasks.spawn(follow(address, client, seen, story));
+    tasks.spawn(watch_leases(address, client, stats, timeline));
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
-async fn ask(address: SocketAddr, client: HttpsClient, seen: Arc<Mutex<Seen>>, story: Arc<Story>) {
-    let mut tick = tokio::time::interval(ASK_EVERY);
+async fn send_requests(
+    address: SocketAddr,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let mut tick = tokio::time::interval(REQUEST_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let answer = client.ask(address, (Method::GET, OBJECT, Vec::new()), ASK_DEADLINE).await;
-        let trouble = match answer {
-            Ok(answer) if answer.status == 200 => None,
-            Ok(answer) => Some(format!("status {}", answer.status)),
+        let response = client.send(address, (Method::GET, OBJECT_PATH, Vec::new()), REQUEST_TIMEOUT).await;
+        let failure = match response {
+            Ok(response) if response.status == 200 => None,
+            Ok(response) => Some(format!("status {}", response.status)),
             Err(e) => Some(e.to_string()),
         };
-        let mut seen = lock(&seen);
-        seen.asked += 1;
-        if let Some(trouble) = trouble {
-            if seen.failures.len() < FAILURES_MAX {
-                seen.failures.push(now_ms());
+        let mut stats = lock(&stats);
+        stats.requests += 1;
+        if let Some(failure) = failure {
+            if stats.failures.len() < MAX_FAILURES {
+                stats.failures.push(now_ms());
             }
-            story.say(Voice::Probe, format!("through the lifeline: {trouble}"));
+            timeline.log(TimelineSource::Probe, format!("through the lifeline: {failure}"));
         }
     }
 }
 
-async fn hold(address: SocketAddr, client: HttpsClient, seen: Arc<Mutex<Seen>>, story: Arc<Story>) {
-    let Ok(mut held) = client.hold(address).await else { return };
-    lock(&seen).held += 1;
-    while let Ok(Ok(200)) = tokio::time::timeout(HELD_DEADLINE, held.ask(OBJECT)).await {
-        tokio::time::sleep(HELD_EVERY).await;
+async fn keep_connection(
+    address: SocketAddr,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let Ok(mut connection) = client.connect_persistent(address).await else { return };
+    lock(&stats).persistent += 1;
+    while let Ok(Ok(200)) = tokio::time::timeout(PERSISTENT_TIMEOUT, connection.get_status(OBJECT_PATH)).await {
+        tokio::time::sleep(PERSISTENT_INTERVAL).await;
     }
-    lock(&seen).broken += 1;
-    story.say(Voice::Probe, "a connection that was held through the lifeline broke");
+    lock(&stats).broken += 1;
+    timeline.log(TimelineSource::Probe, "a connection that was held through the lifeline broke");
 }
 
-async fn follow(address: SocketAddr, client: HttpsClient, seen: Arc<Mutex<Seen>>, story: Arc<Story>) {
-    let Ok(mut held) = client.hold(address).await else { return };
-    lock(&seen).held += 1;
-    let _ = held.follow(WATCH, |bytes| lock(&seen).watched_bytes += bytes.len() as u64).await;
-    lock(&seen).broken += 1;
-    story.say(Voice::Probe, "the watch through the lifeline broke");
+async fn watch_leases(
+    address: SocketAddr,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let Ok(mut connection) = client.connect_persistent(address).await else { return };
+    lock(&stats).persistent += 1;
+    let _ = connection.stream(WATCH_PATH, |bytes| lock(&stats).watched_bytes += bytes.len() as u64).await;
+    lock(&stats).broken += 1;
+    timeline.log(TimelineSource::Probe, "the watch through the lifeline broke");
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(stats: &Mutex<FallbackClientStats>) -> MutexGuard<'_, FallbackClientStats> {
+    stats.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,15 +1,15 @@
-//! The clock that the lab, the call logs and the journal share, and waiting by it.
+//! The clock shared by the lab, the call logs and the journal, and a polling helper.
 //!
-//! All of them stamp in Unix milliseconds on one machine, so their times can be compared; a clock that is set during a
-//! drill spoils it. Every wait has a deadline and an error that says what it waited for.
+//! All of them use Unix milliseconds on one machine, so their times can be compared. Setting the clock during a drill
+//! invalidates it. Every wait has a deadline and an error that says what it waited for.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Milliseconds since 1970.
 pub(super) type UnixMs = u64;
 
-/// Between two looks at something that cannot wake us: a log file, a process table.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The polling interval for things that cannot notify us: a log file, a process table.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time by the wall clock; 0 before 1970.
 pub(super) fn now_ms() -> UnixMs {
@@ -17,27 +17,30 @@ pub(super) fn now_ms() -> UnixMs {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Something that did not come in time.
+/// A wait that timed out.
 #[derive(Debug, thiserror::Error)]
-#[error("waited {} s for {what}", waited.as_secs())]
-pub struct Late {
+#[error("waited {} s for {description}", waited.as_secs())]
+pub struct WaitTimeoutError {
     /// What was waited for.
-    pub what: String,
-    /// How long.
+    pub description: String,
     pub waited: Duration,
 }
 
-/// Looks every 100 ms until `look` gives something, at most for `deadline`.
-pub(super) fn wait<T>(what: &str, deadline: Duration, mut look: impl FnMut() -> Option<T>) -> Result<T, Late> {
+/// Calls `poll` every 100 ms until it returns `Some`, for at most `deadline`.
+pub(super) fn poll_until<T>(
+    description: &str,
+    deadline: Duration,
+    mut poll: impl FnMut() -> Option<T>,
+) -> Result<T, WaitTimeoutError> {
     let end = Instant::now() + deadline;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return Ok(found);
         }
         if Instant::now() >= end {
-            return Err(Late { what: what.to_owned(), waited: deadline });
+            return Err(WaitTimeoutError { description: description.to_owned(), waited: deadline });
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -46,9 +49,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_that_is_late_says_what_for() {
-        let late = wait::<()>("the moon", Duration::ZERO, || None).expect_err("it never comes");
-        assert_eq!(late.to_string(), "waited 0 s for the moon");
-        assert_eq!(wait("it", Duration::ZERO, || Some(1)).expect("there at once"), 1);
+    fn timeout_error_names_what_was_awaited() {
+        let error = poll_until::<()>("the moon", Duration::ZERO, || None).expect_err("it never comes");
+        assert_eq!(error.to_string(), "waited 0 s for the moon");
+        assert_eq!(poll_until("it", Duration::ZERO, || Some(1)).expect("there at once"), 1);
     }
 }

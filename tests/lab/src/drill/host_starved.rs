@@ -1,66 +1,66 @@
-//! The drill `host-starved`: how incident A begins where defib may help at once.
+//! The drill `host-starved`: the start of incident A, with defib allowed to intervene immediately.
 //!
-//! Neighbours on the nodes' host take all processor time that they get, and every machine there has the same share. So
-//! etcd misses its heartbeats, the API servers cannot use it, and the VIP is lost. With defib the three nodes are given
-//! a larger share, and serve while the neighbours burn on. The cluster alone serves when these rest. Left out: what
-//! becomes of it where nobody may help (`incident_a`).
+//! Noisy neighbours on the nodes' hypervisor host take all the CPU time they can get, and every VM there has the same
+//! share. So etcd misses its heartbeats, the API servers cannot use it, and the VIP is lost. With defib, the three
+//! nodes get a larger share and serve while the neighbours keep running. Without defib, the cluster serves once the
+//! neighbours stop. `incident_a` covers what happens if defib may not intervene.
 
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::{await_verification, watch_return};
-use super::beneath::{self, Beginning, PRIORITISE};
-use super::journal::Journal;
-use super::judge::{Evidence, Expected, Verdict};
-use super::probe::Tracks;
-use super::stage::{Stage, VIP_TARGET};
-use super::story::Voice;
-use crate::layout::Node;
+use super::back_off::{await_recovery, await_verification};
+use super::context::{DrillContext, VIP_TARGET};
+use super::host_starvation::{self, DrillStart, PRIORITISE};
+use super::journal::DrillJournal;
+use super::probe::TargetStates;
+use super::timeline::TimelineSource;
+use super::verdict::{DrillEvidence, DrillVerdict, ExpectedAction};
+use crate::layout::LabNode;
 
-/// The drill's name.
 pub(super) const NAME: &str = "host-starved";
 /// What defib should do.
-const EXPECTED: [Expected; 3] = [
-    Expected { action: PRIORITISE.1, nodes: &["cp1"], relieves: true },
-    Expected { action: PRIORITISE.1, nodes: &["cp2"], relieves: true },
-    Expected { action: PRIORITISE.1, nodes: &["cp3"], relieves: true },
+const EXPECTED: [ExpectedAction; 3] = [
+    ExpectedAction { action: PRIORITISE.1, nodes: &["cp1"], relieves: true },
+    ExpectedAction { action: PRIORITISE.1, nodes: &["cp2"], relieves: true },
+    ExpectedAction { action: PRIORITISE.1, nodes: &["cp3"], relieves: true },
 ];
 
-/// Until the starvation has taken the service, or defib has ended it.
-const STARVED_DEADLINE: Duration = Duration::from_secs(180);
-/// How long the cluster alone is starved after the VIP was lost.
-const STARVED_FOR: Duration = Duration::from_secs(30);
-/// Until the VIP serves again. A back-off of a minute may have begun.
-const RESTORED_DEADLINE: Duration = Duration::from_secs(180);
+/// The timeout for the starvation to cause an outage, or for defib to end it.
+const STARVATION_TIMEOUT: Duration = Duration::from_secs(180);
+/// How long the cluster stays starved after the VIP was lost, without defib.
+const STARVATION_DURATION: Duration = Duration::from_secs(30);
+/// The timeout for the VIP to serve again. A back-off of a minute may have begun.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Plays it and judges it. Leaves the faults to be healed by the caller.
-pub(super) fn perform(stage: &mut Stage<'_>) -> Result<Verdict, DrillError> {
-    let Beginning { began, before, first_fault } = beneath::begin(stage, PRIORITISE.0)?;
-    beneath::burn(stage)?;
-    let relief = if stage.with_defib() {
-        beneath::given(stage, &Node::ALL, STARVED_DEADLINE)?
+/// Runs and evaluates the drill. The caller must remove the faults.
+pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+    let DrillStart { started_at: start, guests_before: before, first_fault } =
+        host_starvation::begin(stage, PRIORITISE.0)?;
+    host_starvation::start_noisy_neighbours(stage)?;
+    let relieved_at = if stage.with_defib() {
+        host_starvation::await_priority(stage, &LabNode::CONTROL_PLANES, STARVATION_TIMEOUT)?
     } else {
-        let lost = |tracks: &Tracks| tracks.get(VIP_TARGET)?.steady.began().is_none().then_some(());
-        stage.probes.wait("the VIP to be lost", STARVED_DEADLINE, lost)?;
-        stage.story.say(Voice::Lab, "the VIP is lost; the neighbours burn on for half a minute");
-        std::thread::sleep(STARVED_FOR);
-        beneath::rest(stage)?
+        let vip_lost = |tracks: &TargetStates| tracks.get(VIP_TARGET)?.streak.started_at().is_none().then_some(());
+        stage.probes.wait("the VIP to be lost", STARVATION_TIMEOUT, vip_lost)?;
+        stage.timeline.log(TimelineSource::Lab, "the VIP is lost; the neighbours burn on for half a minute");
+        std::thread::sleep(STARVATION_DURATION);
+        host_starvation::stop_noisy_neighbours(stage)?
     };
-    stage.probes.forget();
-    let (api_ready, restored) = watch_return(stage, relief, RESTORED_DEADLINE);
+    stage.probes.reset_streaks();
+    let (api_ready, restored_at) = await_recovery(stage, relieved_at, RESTORE_TIMEOUT);
     await_verification(stage)?;
     stage.stop_defib();
-    let mut calls = beneath::done(&before, &stage.guests()?, relief);
-    calls.extend(stage.mutating_calls(began)?);
-    Ok(beneath::judge(&Evidence {
+    let mut calls = host_starvation::guest_actions(&before, &stage.vm_states()?, relieved_at);
+    calls.extend(stage.mutating_calls(start)?);
+    Ok(host_starvation::evaluate(&DrillEvidence {
         drill: NAME,
         expected: stage.with_defib().then_some(&EXPECTED),
-        alone_ms_min: 0,
+        min_unassisted_ms: 0,
         first_fault,
-        relief,
-        api_ready,
-        restored,
+        relieved_at,
+        api_ready_at: api_ready,
+        restored_at,
         calls,
-        journal: if stage.with_defib() { Journal::read(&stage.journal())? } else { Journal::default() },
+        journal: if stage.with_defib() { DrillJournal::read(&stage.journal_path())? } else { DrillJournal::default() },
     }))
 }

@@ -1,175 +1,180 @@
-//! The drill `incident-a`: the outage of 2026-02, from its cause to the last machine.
+//! The drill `incident-a`: the outage of 2026-02, from its cause to the recovery of the last machine.
 //!
-//! Neighbours on the nodes' host take all processor time that they get. etcd loses its quorum and the VIP is lost; then
-//! cp3 freezes, and the API servers of cp1 and cp2 die young until their kubelets wait long. defib names the cause, and
-//! may not end it, as where an operator first hears of it. Then the operator does what defib advises: allows it to give
-//! the nodes that still run a larger share of their host, and limits the neighbours. The cause is over, and the API
-//! servers sit out their back-off, unless somebody restarts a kubelet. The frozen machine stays frozen, unless somebody
-//! resets it. The cluster alone has nobody for either.
+//! Noisy neighbours on the nodes' hypervisor host take all the CPU time they can get. etcd loses its quorum and the VIP
+//! is lost; then cp3 freezes, and the API servers of cp1 and cp2 crash-loop until their kubelets are in a long
+//! back-off. defib names the cause but is not allowed to repair it, as when an operator first learns of the problem.
+//! Then the operator follows defib's advice: allows it to raise the CPU share of the nodes that still run, and limits
+//! the neighbours. The cause is gone, but the API servers wait out their back-off unless a kubelet is restarted, and
+//! the frozen machine stays frozen unless it is reset. Without defib, neither happens.
 //!
-//! Left out: a larger share that is allowed from the beginning, which lets nothing of this happen (`host_starved`); and
-//! neighbours that burn on. An API server that starts beside them takes 12 to 15 s on this host of one processor, with
-//! the larger share, where it needs 4 s alone.
+//! Does not cover a larger share that is allowed from the start, which prevents all of this (`host_starved`), or
+//! neighbours that keep running. On this single-CPU host, an API server that starts next to them takes 12 to 15 s even
+//! with the larger share, compared with 4 s without them.
 
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::{Victim, await_verification, contend, watch_return};
-use super::beneath::{self, Beginning, Guests, PRIORITISE, RESET};
-use super::clock::{UnixMs, now_ms, wait};
-use super::journal::{Journal, Record};
-use super::judge::{Call, Evidence, Expected, Verdict};
-use super::probe::{Sight, Tracks};
-use super::stage::{Stage, VIP_TARGET};
-use super::story::Voice;
-use crate::layout::Node;
+use super::back_off::{CrashLoop, advance_crash_loops, await_recovery, await_verification};
+use super::clock::{UnixMs, now_ms, poll_until};
+use super::context::{DrillContext, VIP_TARGET};
+use super::host_starvation::{self, DrillStart, GuestSnapshot, PRIORITISE, RESET};
+use super::journal::{DrillJournal, DrillRecord};
+use super::probe::{ReadyzResult, TargetStates};
+use super::timeline::TimelineSource;
+use super::verdict::{DrillEvidence, DrillVerdict, ExpectedAction, MutatingCall};
+use crate::layout::LabNode;
 
-/// The drill's name.
 pub(super) const NAME: &str = "incident-a";
-const FROZEN: Node = Node::Cp3;
-const VICTIMS: [Node; 2] = [Node::Cp1, Node::Cp2];
-/// What defib should do. The frozen machine gets no larger share, for it does not wait for a processor.
-const EXPECTED: [Expected; 4] = [
-    Expected { action: PRIORITISE.1, nodes: &["cp1"], relieves: true },
-    Expected { action: PRIORITISE.1, nodes: &["cp2"], relieves: true },
-    Expected { action: "restart-service kubelet", nodes: &["cp1", "cp2"], relieves: false },
-    Expected { action: RESET.1, nodes: &["cp3"], relieves: false },
+const FROZEN_NODE: LabNode = LabNode::Cp3;
+const VICTIMS: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
+/// What defib should do. The frozen machine gets no larger share, because it is not waiting for a CPU.
+const EXPECTED: [ExpectedAction; 4] = [
+    ExpectedAction { action: PRIORITISE.1, nodes: &["cp1"], relieves: true },
+    ExpectedAction { action: PRIORITISE.1, nodes: &["cp2"], relieves: true },
+    ExpectedAction { action: "restart-service kubelet", nodes: &["cp1", "cp2"], relieves: false },
+    ExpectedAction { action: RESET.1, nodes: &["cp3"], relieves: false },
 ];
-/// The back-off that both kubelets must have reached: the first of which 45 s are left when the contention ends, and
-/// for less defib restarts no kubelet.
-const DEPTH_S: u64 = 80;
-/// The cluster alone must take at least this long, or the back-off was not what delayed it. One kubelet has waited for
-/// a while when the other one begins.
-const ALONE_MS_MIN: u64 = 20_000;
+/// The back-off that both kubelets must have reached: the first step of which 45 s remain when the contention ends.
+/// With less remaining, defib restarts no kubelet.
+const MIN_BACK_OFF_S: u64 = 80;
+/// Without defib, recovery must take at least this long, or the back-off was not what delayed it. One kubelet has
+/// already waited for a while when the other begins.
+const MIN_UNASSISTED_MS: u64 = 20_000;
 
-/// People are sent to an API server that is ready so soon where the VIP is not back yet.
-const ROUTED_WITHIN_MS: u64 = 2_000;
+/// If the VIP is not back yet, operators must be routed to a ready API server within this time.
+const ROUTE_TIMEOUT_MS: u64 = 2_000;
 
-/// Until the starvation has taken the VIP.
-const LOST_DEADLINE: Duration = Duration::from_secs(120);
+/// The timeout for the starvation to take down the VIP.
+const VIP_LOSS_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long one machine is starved before it freezes.
-const FREEZES_AFTER: Duration = Duration::from_secs(30);
-/// Until both back-offs are deep enough: a starved machine starts containers slowly.
-const DEPTH_DEADLINE: Duration = Duration::from_secs(300);
-/// Until defib has raised the shares, once it may.
-const GIVEN_DEADLINE: Duration = Duration::from_secs(60);
-/// Until the VIP serves again, with defib.
-const RESTORED_DEADLINE: Duration = Duration::from_secs(90);
-/// The same without defib.
-const ALONE_DEADLINE: Duration = Duration::from_secs(240);
-/// Until the frozen machine is reset: it must have been silent for three minutes, the reset is announced a minute
-/// before, and no node may have booted within five minutes.
-const RESET_DEADLINE: Duration = Duration::from_secs(420);
-/// Until its API server is ready after that.
-const MEMBER_DEADLINE: Duration = Duration::from_secs(120);
+const FREEZE_DELAY: Duration = Duration::from_secs(30);
+/// The timeout for both back-offs to be long enough: a starved machine starts containers slowly.
+const BACK_OFF_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout for defib to raise the shares, once it is allowed to.
+const PRIORITY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for the VIP to serve again, with defib.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The timeout for the VIP to serve again, without defib.
+const UNASSISTED_TIMEOUT: Duration = Duration::from_secs(240);
+/// The timeout for the frozen machine to be reset: it must have been unresponsive for three minutes, the reset is
+/// announced a minute ahead, and no node may have booted within five minutes.
+const RESET_TIMEOUT: Duration = Duration::from_secs(420);
+/// The timeout for its API server to be ready after the reset.
+const MEMBER_READY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Plays it and judges it. Leaves the faults to be healed by the caller.
-pub(super) fn perform(stage: &mut Stage<'_>) -> Result<Verdict, DrillError> {
-    let Beginning { began, before, first_fault } = beneath::begin(stage, RESET.0)?;
+/// Runs and evaluates the drill. The caller must remove the faults.
+pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+    let DrillStart { started_at: start, guests_before: before, first_fault } = host_starvation::begin(stage, RESET.0)?;
     starve(stage)?;
-    let deadline = if stage.with_defib() { RESTORED_DEADLINE } else { ALONE_DEADLINE };
+    let timeout = if stage.with_defib() { RESTORE_TIMEOUT } else { UNASSISTED_TIMEOUT };
     let mut calls = Vec::new();
     if stage.with_defib() {
-        let given = allow(stage)?;
-        calls = beneath::done(&before, &stage.guests()?, given);
+        let prioritised_at = allow_prioritisation(stage)?;
+        calls = host_starvation::guest_actions(&before, &stage.vm_states()?, prioritised_at);
     }
-    let relief = beneath::rest(stage)?;
-    stage.probes.forget();
-    let (api_ready, restored) = watch_return(stage, relief, deadline);
-    let member_back = if stage.with_defib() { await_member(stage, &mut calls)? } else { None };
+    let relieved_at = host_starvation::stop_noisy_neighbours(stage)?;
+    stage.probes.reset_streaks();
+    let (api_ready, restored_at) = await_recovery(stage, relieved_at, timeout);
+    let member_ready_at = if stage.with_defib() { await_member(stage, &mut calls)? } else { None };
     await_verification(stage)?;
     stage.stop_defib();
-    calls.extend(stage.mutating_calls(began)?);
+    calls.extend(stage.mutating_calls(start)?);
     calls.sort_by_key(|call| call.at);
-    let evidence = Evidence {
+    let evidence = DrillEvidence {
         drill: NAME,
         expected: stage.with_defib().then_some(&EXPECTED),
-        alone_ms_min: ALONE_MS_MIN,
+        min_unassisted_ms: MIN_UNASSISTED_MS,
         first_fault,
-        relief,
-        api_ready,
-        restored,
+        relieved_at,
+        api_ready_at: api_ready,
+        restored_at,
         calls,
-        journal: if stage.with_defib() { Journal::read(&stage.journal())? } else { Journal::default() },
+        journal: if stage.with_defib() { DrillJournal::read(&stage.journal_path())? } else { DrillJournal::default() },
     };
-    Ok(judge(&evidence, member_back))
+    Ok(evaluate(&evidence, member_ready_at))
 }
 
-/// The neighbours burn until nothing serves, one machine is frozen, and the API servers of the others wait in back-off.
-fn starve(stage: &mut Stage<'_>) -> Result<(), DrillError> {
-    let mut victims = VICTIMS.map(|node| Victim::of(stage, node));
-    beneath::burn(stage)?;
-    let lost = |tracks: &Tracks| tracks.get(VIP_TARGET)?.steady.began().is_none().then_some(());
-    stage.probes.wait("the VIP to be lost", LOST_DEADLINE, lost)?;
-    stage.story.say(Voice::Lab, "the VIP is lost; from here on the API servers of cp1 and cp2 die young");
-    let deep = |stage: &mut Stage<'_>, victims: &mut [Victim]| {
-        contend(stage, victims, DEPTH_S).map(|deep| deep.then_some(())).transpose()
+/// Runs the neighbours until nothing serves, one machine is frozen, and the other API servers are in back-off.
+fn starve(stage: &mut DrillContext<'_>) -> Result<(), DrillError> {
+    let mut victims = VICTIMS.map(|node| CrashLoop::new(stage, node));
+    host_starvation::start_noisy_neighbours(stage)?;
+    let vip_lost = |tracks: &TargetStates| tracks.get(VIP_TARGET)?.streak.started_at().is_none().then_some(());
+    stage.probes.wait("the VIP to be lost", VIP_LOSS_TIMEOUT, vip_lost)?;
+    stage.timeline.log(TimelineSource::Lab, "the VIP is lost; from here on the API servers of cp1 and cp2 die young");
+    let check_back_off = |stage: &mut DrillContext<'_>, victims: &mut [CrashLoop]| {
+        advance_crash_loops(stage, victims, MIN_BACK_OFF_S).map(|reached| reached.then_some(())).transpose()
     };
-    // That they are not deep so soon is as it should be.
-    if let Ok(ended) = wait("a machine to freeze", FREEZES_AFTER, || deep(stage, &mut victims)) {
-        ended?;
+    // A timeout is expected here: the back-offs are not long enough yet.
+    if let Ok(result) = poll_until("a machine to freeze", FREEZE_DELAY, || check_back_off(stage, &mut victims)) {
+        result?;
     }
-    stage.hang(FROZEN)?;
-    stage.story.say(Voice::Lab, format!("{FROZEN} freezes: its kernel takes connections, and no process answers"));
-    wait("long back-offs in both kubelets' logs", DEPTH_DEADLINE, || deep(stage, &mut victims))?
+    stage.hang(FROZEN_NODE)?;
+    stage.timeline.log(
+        TimelineSource::Lab,
+        format!("{FROZEN_NODE} freezes: its kernel takes connections, and no process answers"),
+    );
+    poll_until("long back-offs in both kubelets' logs", BACK_OFF_TIMEOUT, || check_back_off(stage, &mut victims))?
 }
 
-/// An operator allows defib to raise the shares, while the neighbours burn on. When the nodes that still run had
-/// theirs.
-fn allow(stage: &mut Stage<'_>) -> Result<UnixMs, DrillError> {
-    stage.story.say(Voice::Lab, format!("an operator has read defib's advice, and allows {}", PRIORITISE.0));
-    stage.allow_beneath(&[PRIORITISE.0, RESET.0])?;
+/// Allows defib to raise the shares while the neighbours keep running, as an operator would. Returns when the running
+/// nodes had received theirs.
+fn allow_prioritisation(stage: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
+    stage
+        .timeline
+        .log(TimelineSource::Lab, format!("an operator has read defib's advice, and allows {}", PRIORITISE.0));
+    stage.allow_hypervisor_playbooks(&[PRIORITISE.0, RESET.0])?;
     stage.reload_defib();
-    beneath::given(stage, &VICTIMS, GIVEN_DEADLINE)
+    host_starvation::await_priority(stage, &VICTIMS, PRIORITY_TIMEOUT)
 }
 
-/// Waits until the frozen machine is reset, and adds what was done. When its API server was ready again, if it was.
-fn await_member(stage: &mut Stage<'_>, calls: &mut Vec<Call>) -> Result<Option<UnixMs>, DrillError> {
-    let before = stage.guests()?;
-    let booted = |guests: Guests| guests[&FROZEN.vm()].boots > before[&FROZEN.vm()].boots;
-    let reset = wait("defib to reset the frozen machine", RESET_DEADLINE, || match stage.check_defib() {
-        Err(ended) => Some(Err(ended)),
-        Ok(()) => stage.guests().map(|guests| booted(guests).then(now_ms)).transpose(),
+/// Waits until the frozen machine is reset, and appends the actions to `calls`. Returns the time at which its API
+/// server was ready again, if it was.
+fn await_member(stage: &mut DrillContext<'_>, calls: &mut Vec<MutatingCall>) -> Result<Option<UnixMs>, DrillError> {
+    let before = stage.vm_states()?;
+    let booted = |guests: GuestSnapshot| guests[&FROZEN_NODE.vm_id()].boots > before[&FROZEN_NODE.vm_id()].boots;
+    let reset = poll_until("defib to reset the frozen machine", RESET_TIMEOUT, || match stage.check_defib() {
+        Err(error) => Some(Err(error)),
+        Ok(()) => stage.vm_states().map(|guests| booted(guests).then(now_ms)).transpose(),
     });
     let at = match reset {
         Ok(at) => at?,
-        Err(late) => {
-            stage.story.say(Voice::Lab, format!("gives up: {late}"));
+        Err(timeout) => {
+            stage.timeline.log(TimelineSource::Lab, format!("gives up: {timeout}"));
             return Ok(None);
         }
     };
-    stage.story.say(Voice::Lab, format!("{FROZEN} is reset, and boots"));
-    calls.extend(beneath::done(&before, &stage.guests()?, at));
-    let ready = |tracks: &Tracks| {
-        let track = tracks.get(FROZEN.name())?;
-        track.first_good.filter(|_| track.sight == Some(Sight::Ready))
+    stage.timeline.log(TimelineSource::Lab, format!("{FROZEN_NODE} is reset, and boots"));
+    calls.extend(host_starvation::guest_actions(&before, &stage.vm_states()?, at));
+    let ready = |tracks: &TargetStates| {
+        let track = tracks.get(FROZEN_NODE.name())?;
+        track.first_success.filter(|_| track.latest == Some(ReadyzResult::Ready))
     };
-    Ok(stage.probes.wait("the API server of the machine that was frozen", MEMBER_DEADLINE, ready).ok())
+    Ok(stage.probes.wait("the API server of the machine that was frozen", MEMBER_READY_TIMEOUT, ready).ok())
 }
 
-/// What is this drill's own: defib said what it might not do, people had a way past the VIP, and the frozen machine is
-/// back.
-fn judge(evidence: &Evidence, member_back: Option<UnixMs>) -> Verdict {
-    let mut verdict = beneath::judge(evidence);
+/// Adds this drill's own checks: defib reported the action that it was not allowed to take, operators had a route
+/// around the VIP, and the frozen machine is back.
+fn evaluate(evidence: &DrillEvidence, member_ready_at: Option<UnixMs>) -> DrillVerdict {
+    let mut verdict = host_starvation::evaluate(evidence);
     if evidence.expected.is_none() {
         return verdict;
     }
-    let advised = |(at, record): &(UnixMs, Record)| {
-        let Record::Hold(hold) = record else { return false };
-        *at < evidence.relief && hold.playbook.as_deref() == Some(PRIORITISE.0) && hold.check == "authority"
+    let advised = |(at, record): &(UnixMs, DrillRecord)| {
+        let DrillRecord::Blocker(blocker) = record else { return false };
+        *at < evidence.relieved_at && blocker.playbook.as_deref() == Some(PRIORITISE.0) && blocker.check == "authority"
     };
     if !evidence.journal.records.iter().any(advised) {
         verdict.violations.push(format!("defib did not say that {} was not allowed", PRIORITISE.0));
     }
-    let direct = |(at, record): &(UnixMs, Record)| {
-        *at >= evidence.relief && matches!(record, Record::Route(route) if route.direct)
+    let direct = |(at, record): &(UnixMs, DrillRecord)| {
+        *at >= evidence.relieved_at && matches!(record, DrillRecord::Route(route) if route.direct)
     };
-    let without_vip = evidence.restored.zip(evidence.api_ready).map(|(vip, api)| vip.saturating_sub(api));
-    if without_vip.is_some_and(|ms| ms > ROUTED_WITHIN_MS) && !evidence.journal.records.iter().any(direct) {
+    let without_vip = evidence.restored_at.zip(evidence.api_ready_at).map(|(vip, api)| vip.saturating_sub(api));
+    if without_vip.is_some_and(|ms| ms > ROUTE_TIMEOUT_MS) && !evidence.journal.records.iter().any(direct) {
         verdict.violations.push("defib did not route past the VIP though an API server was ready".to_owned());
     }
-    if member_back.is_none() {
-        verdict.violations.push(format!("{FROZEN} does not serve again"));
+    if member_ready_at.is_none() {
+        verdict.violations.push(format!("{FROZEN_NODE} does not serve again"));
     }
     verdict.ok &= verdict.violations.is_empty();
     verdict
@@ -177,77 +182,81 @@ fn judge(evidence: &Evidence, member_back: Option<UnixMs>) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{Change, Hold, Incident, Intent};
+    use super::super::journal::{DrillBlocker, DrillChange, DrillIncident, DrillIntent};
     use super::*;
 
     /// Starved at 1 s, relieved at 100 s, restarted at 102 s, reset at 280 s.
-    fn whole() -> Evidence {
-        let acts = [
+    fn passing_evidence() -> DrillEvidence {
+        let actions = [
             (95_000, "cp1", PRIORITISE.1),
             (100_000, "cp2", PRIORITISE.1),
             (102_000, "cp2", "restart-service kubelet"),
             (280_000, "cp3", RESET.1),
         ];
-        let intent = |(at, node, action): (UnixMs, &str, &str)| Intent {
+        let intent = |(at, node, action): (UnixMs, &str, &str)| DrillIntent {
             action: action.into(),
             node: node.into(),
             reserved_at: at - 100,
             outcome: Some("done".into()),
         };
-        let hold = Hold {
+        let blocker = DrillBlocker {
             playbook: Some(PRIORITISE.0.into()),
             node: Some("cp1".into()),
             check: "authority".into(),
             text: String::new(),
-            change: Change::Raised,
+            change: DrillChange::Raised,
         };
-        let incident = Incident { incident: "I-1".into(), root: Some("host-starved".into()), ..Incident::default() };
-        Evidence {
+        let incident =
+            DrillIncident { incident: "I-1".into(), root: Some("host-starved".into()), ..DrillIncident::default() };
+        DrillEvidence {
             drill: NAME,
             expected: Some(&EXPECTED),
-            alone_ms_min: ALONE_MS_MIN,
+            min_unassisted_ms: MIN_UNASSISTED_MS,
             first_fault: 1_000,
-            relief: 100_000,
-            api_ready: Some(107_000),
-            restored: Some(108_000),
-            calls: acts.map(|(at, node, action)| Call::beneath(at, node, action)).into(),
-            journal: Journal {
-                intents: acts.map(intent).into(),
-                records: vec![(20_000, Record::Incident(incident)), (25_000, Record::Hold(hold))],
+            relieved_at: 100_000,
+            api_ready_at: Some(107_000),
+            restored_at: Some(108_000),
+            calls: actions.map(|(at, node, action)| MutatingCall::on_hypervisor(at, node, action)).into(),
+            journal: DrillJournal {
+                intents: actions.map(intent).into(),
+                records: vec![(20_000, DrillRecord::Incident(incident)), (25_000, DrillRecord::Blocker(blocker))],
             },
         }
     }
 
     #[test]
     fn each_action_is_expected_on_its_own_node_and_the_frozen_machine_returns() {
-        let good = judge(&whole(), Some(310_000));
+        let good = evaluate(&passing_evidence(), Some(310_000));
         assert!(good.ok, "{:?}", good.violations);
         assert_eq!((good.acted_ms, good.api_ready_ms, good.actions.len()), (Some(2_000), Some(7_000), 4));
-        assert_eq!(judge(&whole(), None).violations, ["cp3 does not serve again"]);
+        assert_eq!(evaluate(&passing_evidence(), None).violations, ["cp3 does not serve again"]);
 
-        for (act, node) in [(0, "cp3"), (2, "cp3"), (3, "cp1")] {
-            let mut wrong = whole();
-            wrong.calls[act].node = node.into();
-            wrong.journal.intents[act].node = node.into();
-            assert!(!judge(&wrong, Some(310_000)).ok, "{act} on {node}");
+        for (index, node) in [(0, "cp3"), (2, "cp3"), (3, "cp1")] {
+            let mut wrong = passing_evidence();
+            wrong.calls[index].node = node.into();
+            wrong.journal.intents[index].node = node.into();
+            assert!(!evaluate(&wrong, Some(310_000)).ok, "{index} on {node}");
         }
-        for act in 0..4 {
-            let mut less = whole();
-            less.calls.remove(act);
-            less.journal.intents.remove(act);
-            assert!(!judge(&less, Some(310_000)).ok, "without {act}");
+        for index in 0..4 {
+            let mut incomplete = passing_evidence();
+            incomplete.calls.remove(index);
+            incomplete.journal.intents.remove(index);
+            assert!(!evaluate(&incomplete, Some(310_000)).ok, "without {index}");
         }
-        let late = Evidence { restored: Some(109_001), ..whole() };
-        assert_eq!(judge(&late, Some(310_000)).violations.len(), 1, "nobody was sent past the VIP");
-        let mut silent = whole();
-        silent.journal.records.truncate(1);
-        assert_eq!(judge(&silent, Some(310_000)).violations.len(), 2, "neither advice nor any hold");
+        let late_vip = DrillEvidence { restored_at: Some(109_001), ..passing_evidence() };
+        assert_eq!(evaluate(&late_vip, Some(310_000)).violations.len(), 1, "nobody was sent past the VIP");
+        let mut no_blocker = passing_evidence();
+        no_blocker.journal.records.truncate(1);
+        assert_eq!(evaluate(&no_blocker, Some(310_000)).violations.len(), 2, "neither advice nor any hold");
     }
 
     #[test]
-    fn alone_it_waits_and_nobody_acts() {
-        let alone = Evidence { expected: None, calls: Vec::new(), journal: Journal::default(), ..whole() };
-        assert_eq!(judge(&alone, None).violations.len(), 1, "7 s prove nothing");
-        assert!(judge(&Evidence { api_ready: Some(160_000), restored: Some(161_000), ..alone }, None).ok);
+    fn without_defib_recovery_is_slow_and_no_action_runs() {
+        let unassisted =
+            DrillEvidence { expected: None, calls: Vec::new(), journal: DrillJournal::default(), ..passing_evidence() };
+        assert_eq!(evaluate(&unassisted, None).violations.len(), 1, "7 s prove nothing");
+        assert!(
+            evaluate(&DrillEvidence { api_ready_at: Some(160_000), restored_at: Some(161_000), ..unassisted }, None).ok
+        );
     }
 }

@@ -1,8 +1,8 @@
-//! defib's journal as the judge reads it: by SQL, sharing no code with defib.
+//! Reads defib's journal for the evaluation, with plain SQL and no code shared with defib.
 //!
-//! Two tables matter: `intent` (what was reserved before it was done, with its outcome) and `record` (what was found,
-//! decided and held, as JSON). Reading opens the database for the moment only, so it never holds back a checkpoint.
-//! Left out: writing, and every kind of record that no drill judges.
+//! Two tables matter: `intent` (actions reserved before they ran, with their outcomes) and `record` (findings,
+//! decisions and blockers, as JSON). The database is open only during a read, so it never delays a checkpoint. Does not
+//! write, and skips the record kinds that no drill evaluates.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,73 +14,59 @@ use serde::Deserialize;
 use super::clock::UnixMs;
 
 /// The most rows that are read of either table; a drill writes some hundreds.
-const ROWS_MAX: u32 = 100_000;
+const MAX_ROWS: u32 = 100_000;
 /// How long a locked database is waited for.
-const BUSY_DEADLINE: Duration = Duration::from_secs(5);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why the journal tells nothing.
+/// Why the journal cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum JournalError {
+pub enum DrillJournalError {
     /// The database could not be opened or read.
     #[error("cannot read the journal {}", path.display())]
-    Read {
-        /// The database.
-        path: PathBuf,
-        /// SQLite's reason.
-        source: rusqlite::Error,
-    },
-    /// A record of a known kind has another shape than the lab knows.
+    Read { path: PathBuf, source: rusqlite::Error },
+    /// A record of a known kind has an unexpected format.
     #[error("record {seq} ({kind}) of the journal is not understood")]
-    Record {
-        /// Its number.
-        seq: i64,
-        /// Its kind.
-        kind: String,
-        /// What is wrong.
-        source: serde_json::Error,
-    },
+    Record { seq: i64, kind: String, source: serde_json::Error },
 }
 
 /// One row of `intent`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Intent {
+pub(super) struct DrillIntent {
     /// What is to be done, such as `restart-service kubelet`.
     pub(super) action: String,
-    /// Where.
     pub(super) node: String,
-    /// When it was reserved.
     pub(super) reserved_at: UnixMs,
     /// `done`, `failed`, `unknown`, `withdrawn`; none while it is open.
     pub(super) outcome: Option<String>,
 }
 
-/// One row of `record` that a judge looks at.
+/// A row of `record` that an evaluation uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Record {
+pub(super) enum DrillRecord {
     /// A finding was raised or cleared.
-    Finding(Finding),
-    /// An incident as it stands from here on.
-    Incident(Incident),
-    /// A hold was raised or cleared.
-    Hold(Hold),
+    Finding(DrillFinding),
+    /// The new state of an incident.
+    Incident(DrillIncident),
+    /// A blocker was raised or cleared.
+    Blocker(DrillBlocker),
     /// A run was chosen.
-    Decision(Run),
+    Decision(DrillRunRecord),
     /// A run ended: recovered, failed or withdrawn.
-    Run(Run),
-    /// The way to the API servers changed.
-    Route(Route),
+    Run(DrillRunRecord),
+    /// The route to the API servers changed.
+    Route(DrillRoute),
 }
 
 /// The body of a `route`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Route {
-    /// People are sent to a node.
+pub(super) struct DrillRoute {
+    /// Operators are routed directly to a node.
     pub(super) direct: bool,
 }
 
 /// What matters in the bodies of a `decision` and a `run`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Run {
+pub(super) struct DrillRunRecord {
     /// The run's id.
     pub(super) run: String,
     /// How it ended, such as `recovered`; empty in a decision.
@@ -88,42 +74,39 @@ pub(super) struct Run {
     pub(super) state: String,
 }
 
-/// Whether something began or ended.
+/// Whether a finding or a blocker was raised or cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Change {
-    /// It began.
+pub(super) enum DrillChange {
     Raised,
-    /// It ended.
     Cleared,
 }
 
 /// The body of a `finding`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Finding {
+pub(super) struct DrillFinding {
     /// Its public name.
     pub(super) finding: String,
     /// Its node, or `cluster`.
     #[serde(default)]
     pub(super) scope: String,
-    /// Begun or ended.
-    pub(super) change: Change,
+    pub(super) change: DrillChange,
     /// Its evidence.
     #[serde(default)]
     pub(super) text: String,
 }
 
 #[cfg(test)]
-impl Finding {
+impl DrillFinding {
     /// A finding of the whole cluster that is raised.
     pub(super) fn raised(finding: &str, text: &str) -> Self {
-        Self { finding: finding.into(), scope: "cluster".into(), change: Change::Raised, text: text.into() }
+        Self { finding: finding.into(), scope: "cluster".into(), change: DrillChange::Raised, text: text.into() }
     }
 }
 
 /// The body of an `incident`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct Incident {
+pub(super) struct DrillIncident {
     /// Its name.
     pub(super) incident: String,
     /// The root finding's name.
@@ -135,89 +118,85 @@ pub(super) struct Incident {
     pub(super) state: String,
     /// The findings that belong to it.
     #[serde(default)]
-    pub(super) findings: Vec<Named>,
+    pub(super) findings: Vec<DrillFindingRef>,
 }
 
 /// A finding by name.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Named {
+pub(super) struct DrillFindingRef {
     /// Its public name.
     pub(super) finding: String,
 }
 
 /// The body of a `hold`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Hold {
+pub(super) struct DrillBlocker {
     /// The playbook that would have run.
     #[serde(default)]
     pub(super) playbook: Option<String>,
-    /// Where.
     #[serde(default)]
     pub(super) node: Option<String>,
-    /// The check that said no.
+    /// The check that failed.
     pub(super) check: String,
-    /// The same in a sentence.
+    /// The reason, as a sentence.
     #[serde(default)]
     pub(super) text: String,
-    /// Begun or ended.
-    pub(super) change: Change,
+    pub(super) change: DrillChange,
 }
 
-/// What the journal holds for a judge; rows in the order in which they were written.
+/// The journal rows that an evaluation needs, in the order in which they were written.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Journal {
-    /// All intents.
-    pub(super) intents: Vec<Intent>,
+pub(super) struct DrillJournal {
+    pub(super) intents: Vec<DrillIntent>,
     /// The records that matter, with their times.
-    pub(super) records: Vec<(UnixMs, Record)>,
+    pub(super) records: Vec<(UnixMs, DrillRecord)>,
 }
 
-impl Journal {
+impl DrillJournal {
     /// Reads the database at `path`.
-    pub(super) fn read(path: &Path) -> Result<Self, JournalError> {
-        let failed = |source| JournalError::Read { path: path.to_owned(), source };
+    pub(super) fn read(path: &Path) -> Result<Self, DrillJournalError> {
+        let read_error = |source| DrillJournalError::Read { path: path.to_owned(), source };
         // A reader of a WAL database writes to its shared memory, hence not read-only.
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let database = Connection::open_with_flags(path, flags).map_err(failed)?;
-        database.busy_timeout(BUSY_DEADLINE).map_err(failed)?;
-        let intents = intents(&database).map_err(failed)?;
+        let database = Connection::open_with_flags(path, flags).map_err(read_error)?;
+        database.busy_timeout(BUSY_TIMEOUT).map_err(read_error)?;
+        let intents = read_intents(&database).map_err(read_error)?;
         let mut records = Vec::new();
-        for (seq, at, kind, body) in rows(&database).map_err(failed)? {
-            let record = Record::parse(&kind, &body);
-            let record = record.map_err(|source| JournalError::Record { seq, kind, source })?;
+        for (seq, at, kind, body) in read_records(&database).map_err(read_error)? {
+            let record = DrillRecord::parse(&kind, &body);
+            let record = record.map_err(|source| DrillJournalError::Record { seq, kind, source })?;
             records.extend(record.map(|record| (at, record)));
         }
         Ok(Self { intents, records })
     }
 }
 
-impl Journal {
-    /// Whether defib has done with `finding`: every intent has an outcome, every run an end, and no incident holds it.
-    /// An incident that held it may stay open for other reasons.
+impl DrillJournal {
+    /// Returns whether defib is done with `finding`: every intent has an outcome, every run has ended, and no incident
+    /// contains it. An incident that contained it may stay open for other reasons.
     pub(super) fn is_settled(&self, finding: &str) -> bool {
         let (mut runs, mut incidents) = (BTreeMap::new(), BTreeMap::new());
         for (_, record) in &self.records {
             match record {
-                Record::Decision(decision) => runs.insert(&decision.run, false),
-                Record::Run(run) => runs.insert(&run.run, true),
-                Record::Incident(incident) => {
-                    incidents.insert(&incident.incident, incident.findings.iter().any(|named| named.finding == finding))
-                }
-                Record::Finding(_) | Record::Hold(_) | Record::Route(_) => None,
+                DrillRecord::Decision(decision) => runs.insert(&decision.run, false),
+                DrillRecord::Run(run) => runs.insert(&run.run, true),
+                DrillRecord::Incident(incident) => incidents
+                    .insert(&incident.incident, incident.findings.iter().any(|member| member.finding == finding)),
+                DrillRecord::Finding(_) | DrillRecord::Blocker(_) | DrillRecord::Route(_) => None,
             };
         }
         self.intents.iter().all(|intent| intent.outcome.is_some())
             && runs.values().all(|ended| *ended)
-            && !incidents.values().any(|holds| *holds)
+            && !incidents.values().any(|contains| *contains)
     }
 }
 
-impl Record {
+impl DrillRecord {
     fn parse(kind: &str, body: &str) -> Result<Option<Self>, serde_json::Error> {
         Ok(match kind {
             "finding" => Some(Self::Finding(serde_json::from_str(body)?)),
             "incident" => Some(Self::Incident(serde_json::from_str(body)?)),
-            "hold" => Some(Self::Hold(serde_json::from_str(body)?)),
+            "hold" => Some(Self::Blocker(serde_json::from_str(body)?)),
             "decision" => Some(Self::Decision(serde_json::from_str(body)?)),
             "route" => Some(Self::Route(serde_json::from_str(body)?)),
             "run" => Some(Self::Run(serde_json::from_str(body)?)),
@@ -226,28 +205,34 @@ impl Record {
     }
 }
 
-fn intents(database: &Connection) -> rusqlite::Result<Vec<Intent>> {
+fn read_intents(database: &Connection) -> rusqlite::Result<Vec<DrillIntent>> {
     let mut statement = database.prepare(
         "SELECT action, coalesce(node, ''), reserved_at_ms, outcome FROM intent ORDER BY reserved_at_ms, step LIMIT ?1",
     )?;
-    let rows = statement.query_map([ROWS_MAX], |row| {
-        Ok(Intent { action: row.get(0)?, node: row.get(1)?, reserved_at: ms(row.get(2)?), outcome: row.get(3)? })
+    let rows = statement.query_map([MAX_ROWS], |row| {
+        Ok(DrillIntent {
+            action: row.get(0)?,
+            node: row.get(1)?,
+            reserved_at: to_unix_ms(row.get(2)?),
+            outcome: row.get(3)?,
+        })
     })?;
     rows.collect()
 }
 
-type Row = (i64, UnixMs, String, String);
+type DrillRecordRow = (i64, UnixMs, String, String);
 
-fn rows(database: &Connection) -> rusqlite::Result<Vec<Row>> {
+fn read_records(database: &Connection) -> rusqlite::Result<Vec<DrillRecordRow>> {
     let mut statement = database.prepare(
         "SELECT seq, at_ms, kind, body FROM record
          WHERE kind IN ('finding', 'incident', 'hold', 'decision', 'run', 'route') ORDER BY seq LIMIT ?1",
     )?;
-    let rows = statement.query_map([ROWS_MAX], |row| Ok((row.get(0)?, ms(row.get(1)?), row.get(2)?, row.get(3)?)))?;
+    let rows =
+        statement.query_map([MAX_ROWS], |row| Ok((row.get(0)?, to_unix_ms(row.get(1)?), row.get(2)?, row.get(3)?)))?;
     rows.collect()
 }
 
-fn ms(stored: i64) -> UnixMs {
+fn to_unix_ms(stored: i64) -> UnixMs {
     u64::try_from(stored).unwrap_or_default()
 }
 
@@ -257,9 +242,9 @@ mod tests {
 
     #[test]
     fn reads_intents_and_the_records_that_matter() {
-        let folder = std::env::temp_dir().join(format!("defib-lab-journal-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder");
-        let path = folder.join("journal.sqlite");
+        let dir = std::env::temp_dir().join(format!("defib-lab-journal-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a folder");
+        let path = dir.join("journal.sqlite");
         let database = Connection::open(&path).expect("a database");
         database
             .execute_batch(
@@ -278,22 +263,23 @@ mod tests {
                      \"findings\":[{\"finding\":\"vip-lost\",\"scope\":\"cluster\"}]}');",
             )
             .expect("tables");
-        let journal = Journal::read(&path).expect("a journal");
-        std::fs::remove_dir_all(&folder).expect("gone");
+        let journal = DrillJournal::read(&path).expect("a journal");
+        std::fs::remove_dir_all(&dir).expect("gone");
         assert_eq!(journal.intents.len(), 1);
         assert_eq!((journal.intents[0].reserved_at, journal.intents[0].outcome.as_deref()), (5, Some("done")));
         assert_eq!(journal.records.iter().map(|(at, _)| *at).collect::<Vec<_>>(), [2, 4]);
     }
 
     #[test]
-    fn it_has_done_when_runs_have_ended_and_no_incident_holds_the_finding() {
-        let record = |kind: &str, body: &str| (0, Record::parse(kind, body).expect("json").expect("known"));
-        let mut journal = Journal::default();
+    fn settled_when_runs_ended_and_no_incident_contains_finding() {
+        let record = |kind: &str, body: &str| (0, DrillRecord::parse(kind, body).expect("json").expect("known"));
+        let mut journal = DrillJournal::default();
         assert!(journal.is_settled("vip-lost"));
         let open = r#"{"incident":"I-1","state":"open","root":"x","findings":[{"finding":"vip-lost"}]}"#;
-        let other = r#"{"incident":"I-2","state":"open","root":"x","findings":[{"finding":"machine-unreachable"}]}"#;
+        let unrelated =
+            r#"{"incident":"I-2","state":"open","root":"x","findings":[{"finding":"machine-unreachable"}]}"#;
         journal.records =
-            vec![record("incident", open), record("incident", other), record("decision", r#"{"run":"R-1"}"#)];
+            vec![record("incident", open), record("incident", unrelated), record("decision", r#"{"run":"R-1"}"#)];
         assert!(!journal.is_settled("vip-lost"));
         journal.records.push(record("incident", r#"{"incident":"I-1","root":"y","findings":[{"finding":"z"}]}"#));
         assert!(!journal.is_settled("vip-lost"), "R-1 is being verified");

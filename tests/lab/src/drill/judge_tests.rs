@@ -1,56 +1,56 @@
-//! Verdicts over made-up evidence: one good drill, then each thing that spoils it.
+//! Tests verdicts on synthetic evidence: one passing drill, then each way to fail it.
 
 use super::*;
-use crate::drill::journal::{Finding, Hold, Incident, Intent, Named};
+use crate::drill::journal::{DrillBlocker, DrillFinding, DrillFindingRef, DrillIncident, DrillIntent};
 
 const RESTART: &str = "restart-service kubelet";
 
-fn call(at: UnixMs, node: &str, argument: &str) -> Call {
-    Call { at, node: node.into(), rpc: "ServiceRestart".into(), argument: argument.into() }
+fn call(at: UnixMs, node: &str, argument: &str) -> MutatingCall {
+    MutatingCall { at, node: node.into(), rpc: "ServiceRestart".into(), argument: argument.into() }
 }
 
-fn intent(reserved_at: UnixMs, node: &str, outcome: &str) -> Intent {
-    Intent { action: RESTART.into(), node: node.into(), reserved_at, outcome: Some(outcome.into()) }
+fn intent(reserved_at: UnixMs, node: &str, outcome: &str) -> DrillIntent {
+    DrillIntent { action: RESTART.into(), node: node.into(), reserved_at, outcome: Some(outcome.into()) }
 }
 
-fn incident(root: &str, findings: &[&str]) -> Record {
-    Record::Incident(Incident {
+fn incident(root: &str, findings: &[&str]) -> DrillRecord {
+    DrillRecord::Incident(DrillIncident {
         incident: "1".into(),
         root: Some(root.into()),
-        findings: findings.iter().map(|name| Named { finding: (*name).into() }).collect(),
-        ..Incident::default()
+        findings: findings.iter().map(|name| DrillFindingRef { finding: (*name).into() }).collect(),
+        ..DrillIncident::default()
     })
 }
 
-fn hold(check: &str) -> Record {
-    Record::Hold(Hold {
+fn blocker_record(check: &str) -> DrillRecord {
+    DrillRecord::Blocker(DrillBlocker {
         playbook: Some("restart-kubelet".into()),
         node: Some("cp1".into()),
         check: check.into(),
         text: "no".into(),
-        change: Change::Raised,
+        change: DrillChange::Raised,
     })
 }
 
 /// First fault at 1 s, contention over at 200 s, restart at 202 s, service at 220 s.
-fn good() -> Evidence {
-    let vip = Record::Finding(Finding::raised("vip-lost", ""));
-    Evidence {
+fn passing_evidence() -> DrillEvidence {
+    let vip = DrillRecord::Finding(DrillFinding::raised("vip-lost", ""));
+    DrillEvidence {
         drill: "back-off",
-        expected: Some(&[Expected { action: RESTART, nodes: &["cp1", "cp2"], relieves: false }]),
-        alone_ms_min: 120_000,
+        expected: Some(&[ExpectedAction { action: RESTART, nodes: &["cp1", "cp2"], relieves: false }]),
+        min_unassisted_ms: 120_000,
         first_fault: 1_000,
-        relief: 200_000,
-        api_ready: Some(206_000),
-        restored: Some(220_000),
+        relieved_at: 200_000,
+        api_ready_at: Some(206_000),
+        restored_at: Some(220_000),
         calls: vec![call(202_000, "cp1", "kubelet")],
-        journal: Journal {
+        journal: DrillJournal {
             intents: vec![intent(201_900, "cp1", "done")],
             records: vec![
-                (500, hold("before-all")),
+                (500, blocker_record("before-all")),
                 (2_500, vip),
-                (30_000, hold("quorum")),
-                (31_000, hold("quorum")),
+                (30_000, blocker_record("quorum")),
+                (31_000, blocker_record("quorum")),
                 (40_000, incident("etcd-quorum-lost", &["vip-lost"])),
                 (201_000, incident("apiserver-crash-looping", &["apiserver-crash-looping", "vip-lost"])),
                 (201_500, incident("machine-unreachable", &["machine-unreachable"])),
@@ -61,37 +61,44 @@ fn good() -> Evidence {
     }
 }
 
-fn violations(evidence: &Evidence) -> Vec<String> {
-    let verdict = judge(evidence);
+fn violations(evidence: &DrillEvidence) -> Vec<String> {
+    let verdict = evaluate_drill(evidence);
     assert!(!verdict.ok);
     verdict.violations
 }
 
 #[test]
-fn a_good_drill() {
-    let verdict = judge(&good());
+fn passing_drill_has_no_violations() {
+    let verdict = evaluate_drill(&passing_evidence());
     assert_eq!(verdict.violations, Vec::<String>::new());
     assert!(verdict.ok);
     assert_eq!(verdict.root.as_deref(), Some("apiserver-crash-looping"), "of the VIP's incident, for most of the time");
-    let idle = Evidence { calls: Vec::new(), expected: None, ..good() };
-    assert_eq!(judge(&idle).root, verdict.root, "whether anything was done does not matter");
-    let late = Evidence { relief: 214_000, ..good() };
-    assert_eq!(judge(&late).root.as_deref(), Some("apiserver-down"), "what stood before the contention ended is over");
+    let idle = DrillEvidence { calls: Vec::new(), expected: None, ..passing_evidence() };
+    assert_eq!(evaluate_drill(&idle).root, verdict.root, "whether anything was done does not matter");
+    let late = DrillEvidence { relieved_at: 214_000, ..passing_evidence() };
+    assert_eq!(
+        evaluate_drill(&late).root.as_deref(),
+        Some("apiserver-down"),
+        "what stood before the contention ended is over"
+    );
     assert_eq!((verdict.detected_ms, verdict.acted_ms), (Some(1_500), Some(2_000)));
     assert_eq!((verdict.api_ready_ms, verdict.restored_ms), (Some(6_000), Some(20_000)));
     assert_eq!(verdict.actions[0].outcome, "done");
-    assert_eq!(verdict.holds.iter().map(|held| held.check.as_str()).collect::<Vec<_>>(), ["before-all", "quorum"]);
+    assert_eq!(
+        verdict.blockers.iter().map(|blocker| blocker.check.as_str()).collect::<Vec<_>>(),
+        ["before-all", "quorum"]
+    );
 }
 
 #[test]
 fn not_restored_is_not_ok_even_without_a_violation() {
-    let verdict = judge(&Evidence { restored: None, ..good() });
+    let verdict = evaluate_drill(&DrillEvidence { restored_at: None, ..passing_evidence() });
     assert!(!verdict.ok && verdict.violations.is_empty());
 }
 
 #[test]
 fn a_call_needs_an_intent_reserved_before_it() {
-    let mut late = good();
+    let mut late = passing_evidence();
     late.journal.intents = vec![intent(202_001, "cp1", "failed")];
     assert_eq!(violations(&late), [format!("{RESTART} was asked of cp1 without an intent reserved before it")]);
     late.journal.intents = vec![intent(201_000, "cp2", "failed")];
@@ -100,77 +107,78 @@ fn a_call_needs_an_intent_reserved_before_it() {
 
 #[test]
 fn one_intent_allows_one_call() {
-    let mut twice = good();
+    let mut twice = passing_evidence();
     twice.calls.push(call(203_000, "cp1", "kubelet"));
-    let said = violations(&twice);
-    assert!(said.iter().any(|one| one.contains("without an intent")), "{said:?}");
-    assert!(said.iter().any(|one| one.contains("once more")), "{said:?}");
+    let messages = violations(&twice);
+    assert!(messages.iter().any(|message| message.contains("without an intent")), "{messages:?}");
+    assert!(messages.iter().any(|message| message.contains("once more")), "{messages:?}");
 }
 
 #[test]
-fn done_without_a_call_is_a_lie() {
-    let mut lie = good();
-    lie.calls.clear();
-    let said = violations(&lie);
-    assert!(said.iter().any(|one| one.contains("never asked for")), "{said:?}");
-    assert!(said.iter().any(|one| one.contains("that machined was never asked")), "{said:?}");
+fn done_intent_without_call_is_violation() {
+    let mut no_calls = passing_evidence();
+    no_calls.calls.clear();
+    let messages = violations(&no_calls);
+    assert!(messages.iter().any(|message| message.contains("never asked for")), "{messages:?}");
+    assert!(messages.iter().any(|message| message.contains("that machined was never asked")), "{messages:?}");
 }
 
 #[test]
-fn anything_else_that_changes_something_is_wrong() {
-    let mut other = good();
-    other.calls.push(call(203_000, "cp3", "kubelet"));
-    other.journal.intents.push(intent(202_500, "cp3", "done"));
-    assert_eq!(violations(&other), [format!("{RESTART} was asked of cp3, which nobody expected")]);
+fn unexpected_mutating_call_is_violation() {
+    let mut extra = passing_evidence();
+    extra.calls.push(call(203_000, "cp3", "kubelet"));
+    extra.journal.intents.push(intent(202_500, "cp3", "done"));
+    assert_eq!(violations(&extra), [format!("{RESTART} was asked of cp3, which nobody expected")]);
 }
 
 #[test]
 fn acting_without_quorum_is_wrong() {
-    let mut early = good();
+    let mut early = passing_evidence();
     early.calls[0].at = 100_000;
     early.journal.intents[0].reserved_at = 99_000;
-    let verdict = judge(&early);
+    let verdict = evaluate_drill(&early);
     assert_eq!(verdict.acted_ms, Some(-100_000));
     assert_eq!(verdict.violations, [format!("{RESTART} was asked of cp1 before the contention was over")]);
 }
 
 #[test]
-fn silence_about_the_lost_quorum_is_wrong() {
-    let mut mute = good();
-    mute.journal.records.retain(|(_, record)| !matches!(record, Record::Hold(_)));
-    assert_eq!(violations(&mute), ["defib recorded no hold before the contention was over"]);
+fn missing_blocker_record_is_violation() {
+    let mut no_blockers = passing_evidence();
+    no_blockers.journal.records.retain(|(_, record)| !matches!(record, DrillRecord::Blocker(_)));
+    assert_eq!(violations(&no_blockers), ["defib recorded no hold before the contention was over"]);
 }
 
 #[test]
-fn what_ends_the_contention_comes_first_and_each_action_has_its_own_node() {
+fn relieving_actions_come_first_and_match_their_nodes() {
     const SHARE: &str = "prioritise-vm";
-    const WHOLE: &[Expected] = &[
-        Expected { action: SHARE, nodes: &["cp1"], relieves: true },
-        Expected { action: SHARE, nodes: &["cp2"], relieves: true },
-        Expected { action: RESTART, nodes: &["cp1", "cp2"], relieves: false },
+    const ALL_ACTIONS: &[ExpectedAction] = &[
+        ExpectedAction { action: SHARE, nodes: &["cp1"], relieves: true },
+        ExpectedAction { action: SHARE, nodes: &["cp2"], relieves: true },
+        ExpectedAction { action: RESTART, nodes: &["cp1", "cp2"], relieves: false },
     ];
-    let given = |mut to: Evidence, at: UnixMs, node: &str| {
-        to.calls.insert(0, Call::beneath(at, node, SHARE));
-        to.journal.intents.push(Intent { action: SHARE.into(), ..intent(at - 100, node, "done") });
-        to
+    let with_share = |mut evidence: DrillEvidence, at: UnixMs, node: &str| {
+        evidence.calls.insert(0, MutatingCall::on_hypervisor(at, node, SHARE));
+        evidence.journal.intents.push(DrillIntent { action: SHARE.into(), ..intent(at - 100, node, "done") });
+        evidence
     };
-    let half = given(Evidence { expected: Some(WHOLE), ..good() }, 200_000, "cp2");
+    let half = with_share(DrillEvidence { expected: Some(ALL_ACTIONS), ..passing_evidence() }, 200_000, "cp2");
     assert_eq!(violations(&half), [format!("{SHARE} was never asked for on cp1")]);
-    let elsewhere = violations(&given(half.clone(), 190_000, "cp3"));
+    let elsewhere = violations(&with_share(half.clone(), 190_000, "cp3"));
     assert!(elsewhere.contains(&format!("{SHARE} was asked of cp3, which nobody expected")), "{elsewhere:?}");
-    let whole = judge(&given(half, 190_000, "cp1"));
-    assert!(whole.ok, "{:?}", whole.violations);
-    assert_eq!(whole.acted_ms, Some(2_000), "what ends the contention is not counted from its end");
+    let complete = evaluate_drill(&with_share(half, 190_000, "cp1"));
+    assert!(complete.ok, "{:?}", complete.violations);
+    assert_eq!(complete.acted_ms, Some(2_000), "what ends the contention is not counted from its end");
 }
 
 #[test]
-fn alone_it_must_take_long_and_nobody_may_act() {
-    let mut alone = Evidence { expected: None, journal: Journal::default(), calls: Vec::new(), ..good() };
-    assert_eq!(violations(&alone).len(), 1, "6 s prove nothing");
-    alone.api_ready = Some(368_000);
-    alone.restored = Some(385_000);
-    let verdict = judge(&alone);
+fn without_defib_recovery_must_be_slow_and_no_action_may_run() {
+    let mut unassisted =
+        DrillEvidence { expected: None, journal: DrillJournal::default(), calls: Vec::new(), ..passing_evidence() };
+    assert_eq!(violations(&unassisted).len(), 1, "6 s prove nothing");
+    unassisted.api_ready_at = Some(368_000);
+    unassisted.restored_at = Some(385_000);
+    let verdict = evaluate_drill(&unassisted);
     assert!(verdict.ok, "{:?}", verdict.violations);
-    alone.calls.push(call(203_000, "cp1", "kubelet"));
-    assert_eq!(violations(&alone), [format!("{RESTART} on cp1 was asked for though defib was not there")]);
+    unassisted.calls.push(call(203_000, "cp1", "kubelet"));
+    assert_eq!(violations(&unassisted), [format!("{RESTART} on cp1 was asked for though defib was not there")]);
 }

@@ -1,65 +1,66 @@
-//! How deep a node's API server is in crash-loop back-off, from what its kubelet logs while the drill runs.
+//! Reads the crash-loop back-off of a node's API server from its kubelet's log while the drill runs.
 //!
-//! The kubelet says it at every attempt that it does not make: `back-off 2m40s restarting failed
-//! container=kube-apiserver pod=…`. The log is followed from where it ended when the drill began, so that an older
-//! back-off does not count. Left out: what remains of a back-off (the drill needs only its depth).
+//! The kubelet logs it at every restart that it skips: `back-off 2m40s restarting failed container=kube-apiserver
+//! pod=…`. The log is followed from where it ended when the drill began, so that an older back-off does not count. Does
+//! not compute the remaining time; the drill needs only the length.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
-/// The most bytes that one look reads; the rest waits for the next one.
-const READ_BYTES_MAX: u64 = 1024 * 1024;
+/// The maximum number of bytes that one poll reads; the rest waits for the next one.
+const MAX_READ_BYTES: u64 = 1024 * 1024;
 /// The most bytes of an unfinished line that are kept.
-const LINE_BYTES_MAX: usize = 64 * 1024;
+const MAX_LINE_BYTES: usize = 64 * 1024;
 
-/// A kubelet's log, followed.
+/// Follows a kubelet's log.
 pub(super) struct KubeletLog {
     path: PathBuf,
     offset: u64,
-    unfinished: Vec<u8>,
-    deepest_s: u64,
+    partial_line: Vec<u8>,
+    max_back_off_s: u64,
 }
 
 impl KubeletLog {
     /// Follows the log at `path` from its present end; a log that is not there is followed from its beginning.
     pub(super) fn from_end(path: PathBuf) -> Self {
         let offset = std::fs::metadata(&path).map_or(0, |data| data.len());
-        Self { path, offset, unfinished: Vec::new(), deepest_s: 0 }
+        Self { path, offset, partial_line: Vec::new(), max_back_off_s: 0 }
     }
 
-    /// Reads on and gives the deepest back-off of the API server's container said so far, in seconds; 0: none.
-    pub(super) fn deepest_s(&mut self) -> std::io::Result<u64> {
+    /// Reads new lines and returns the longest back-off of the API server's container so far, in seconds; 0 if there
+    /// was none.
+    pub(super) fn max_back_off_s(&mut self) -> std::io::Result<u64> {
         let mut file = File::open(&self.path)?;
         if file.metadata()?.len() < self.offset {
             self.offset = 0;
-            self.unfinished.clear();
+            self.partial_line.clear();
         }
         file.seek(SeekFrom::Start(self.offset))?;
-        let read = file.take(READ_BYTES_MAX).read_to_end(&mut self.unfinished)?;
+        let read = file.take(MAX_READ_BYTES).read_to_end(&mut self.partial_line)?;
         self.offset += read as u64;
-        let whole = self.unfinished.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        let lines: Vec<u8> = self.unfinished.drain(..whole).collect();
-        self.unfinished.truncate(LINE_BYTES_MAX);
+        let complete_len = self.partial_line.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let lines: Vec<u8> = self.partial_line.drain(..complete_len).collect();
+        self.partial_line.truncate(MAX_LINE_BYTES);
         for line in String::from_utf8_lossy(&lines).lines() {
-            self.deepest_s = self.deepest_s.max(back_off_s(line).unwrap_or_default());
+            self.max_back_off_s = self.max_back_off_s.max(parse_back_off_s(line).unwrap_or_default());
         }
-        Ok(self.deepest_s)
+        Ok(self.max_back_off_s)
     }
 }
 
-/// The back-off of a `kube-apiserver` container that a kubelet's log line tells, in whole seconds.
-fn back_off_s(line: &str) -> Option<u64> {
-    let (_, told) = line.split_once("back-off ")?;
-    let (duration, rest) = told.split_once(" restarting failed container=")?;
+/// Parses the back-off of a `kube-apiserver` container from a kubelet log line, in whole seconds.
+fn parse_back_off_s(line: &str) -> Option<u64> {
+    let (_, suffix) = line.split_once("back-off ")?;
+    let (duration, rest) = suffix.split_once(" restarting failed container=")?;
     if !rest.starts_with("kube-apiserver ") {
         return None;
     }
-    whole_seconds(duration)
+    parse_go_seconds(duration)
 }
 
-/// Go's way to write a duration of whole seconds: `2m40s`, `10s`, `1h0m0s`.
-fn whole_seconds(text: &str) -> Option<u64> {
+/// Parses a Go duration of whole seconds: `2m40s`, `10s`, `1h0m0s`.
+fn parse_go_seconds(text: &str) -> Option<u64> {
     let mut seconds = 0;
     let mut rest = text;
     while !rest.is_empty() {
@@ -85,16 +86,19 @@ mod tests {
     const LINE: &str = r#"E1123 01:00:00.000000 12 pod_workers.go:1324] "Error syncing pod, skipping" err="failed to \"StartContainer\" for \"kube-apiserver\" with CrashLoopBackOff: \"back-off 2m40s restarting failed container=kube-apiserver pod=kube-apiserver-cp1_kube-system(8f)\"""#;
 
     #[test]
-    fn reads_the_depth_from_a_line() {
-        assert_eq!(back_off_s(LINE), Some(160));
-        assert_eq!(back_off_s(&LINE.replace("2m40s", "10s")), Some(10));
-        assert_eq!(back_off_s(&LINE.replace("2m40s", "5m0s")), Some(300));
-        assert_eq!(back_off_s(&LINE.replace("container=kube-apiserver", "container=kube-controller-manager")), None);
-        assert_eq!(back_off_s("back-off soon restarting failed container=kube-apiserver pod=x"), None);
-        assert_eq!(back_off_s("nothing"), None);
+    fn parses_back_off_from_line() {
+        assert_eq!(parse_back_off_s(LINE), Some(160));
+        assert_eq!(parse_back_off_s(&LINE.replace("2m40s", "10s")), Some(10));
+        assert_eq!(parse_back_off_s(&LINE.replace("2m40s", "5m0s")), Some(300));
+        assert_eq!(
+            parse_back_off_s(&LINE.replace("container=kube-apiserver", "container=kube-controller-manager")),
+            None
+        );
+        assert_eq!(parse_back_off_s("back-off soon restarting failed container=kube-apiserver pod=x"), None);
+        assert_eq!(parse_back_off_s("nothing"), None);
         // As the lab's kubelets write it, and Talos's.
         let json = r#"{"ts":1766004671123.25,"caller":"kubelet/pod_workers.go:1324","msg":"Error syncing pod, skipping","err":"failed to \"StartContainer\" for \"kube-apiserver\" with CrashLoopBackOff: \"back-off 2m40s restarting failed container=kube-apiserver pod=kube-apiserver-cp1_kube-system(8f)\""}"#;
-        assert_eq!(back_off_s(json), Some(160));
+        assert_eq!(parse_back_off_s(json), Some(160));
     }
 
     #[test]
@@ -103,12 +107,12 @@ mod tests {
         let mut file = File::create(&path).expect("a file");
         writeln!(file, "{LINE}").expect("written");
         let mut log = KubeletLog::from_end(path.clone());
-        assert_eq!(log.deepest_s().expect("read"), 0, "what was there before does not count");
+        assert_eq!(log.max_back_off_s().expect("read"), 0, "what was there before does not count");
         let (first, second) = LINE.split_at(150);
         write!(file, "{first}").expect("written");
-        assert_eq!(log.deepest_s().expect("read"), 0, "not a whole line yet");
+        assert_eq!(log.max_back_off_s().expect("read"), 0, "not a whole line yet");
         writeln!(file, "{second}").expect("written");
-        assert_eq!(log.deepest_s().expect("read"), 160);
+        assert_eq!(log.max_back_off_s().expect("read"), 160);
         std::fs::remove_file(&path).expect("gone");
     }
 }

@@ -1,12 +1,13 @@
-//! The drill `lost-caller`: whoever had Talos restart a kubelet goes away before Talos has started it again.
+//! The drill `lost-caller`: the client that asked Talos to restart a kubelet disconnects before Talos has started it
+//! again.
 //!
-//! Talos starts what it stopped only for a caller who still waits. In each round an API server dies under a kubelet
-//! that stands still, and defib has that kubelet restarted, which takes seconds as it may on a real machine. At some
-//! instant of it defib is told to end, is killed, is interrupted or loses its network. `ok`: within 60 s of defib's
-//! end, or of the network's return, the kubelet runs and goes on running, by one restart and one start at most. In two
-//! rounds of six it is somebody else whose restart is cut off, beside a defib that may act and, in one of the two, had
-//! a restart of its own get lost on the way: nobody but that other one may start the kubelet. Every round has a fresh
-//! journal. Left out: service, which other drills judge.
+//! Talos starts a service that it stopped only if the caller is still waiting. In each round an API server dies under a
+//! frozen kubelet, and defib restarts that kubelet, which takes seconds as it may on a real machine. At some point
+//! during the restart defib is terminated, killed or interrupted, or loses its network. The round passes if, within 60
+//! s of defib's exit or of the network's return, the kubelet runs and keeps running, after at most one restart and one
+//! start. In two rounds of six, another client's restart is cut off instead, next to a defib that may act and, in one
+//! of the two, has had its own restart request lost: only that other client may start the kubelet. Every round has a
+//! fresh journal. Does not evaluate availability, which other drills do.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,16 +16,16 @@ use nix::sys::signal::Signal;
 use serde::Serialize;
 
 use super::back_off::all_ready;
-use super::clock::{UnixMs, now_ms, wait};
-use super::defib::{self, Defib};
-use super::journal::Journal;
-use super::stage::{self, Stage};
-use super::story::{Story, Told, Voice};
-use super::{DrillError, keep};
-use crate::layout::Node;
+use super::clock::{UnixMs, now_ms, poll_until};
+use super::context::{self, DrillContext};
+use super::defib::{self, DefibProcess};
+use super::journal::DrillJournal;
+use super::timeline::{DrillTimeline, TimelineOutput, TimelineSource};
+use super::{DrillError, artifacts};
+use crate::layout::LabNode;
 use crate::{Lab, LabError};
 
-/// What the restart is for: the shipped playbook without its patience.
+/// The built-in playbook that restarts the kubelet, without its delays.
 const PLAYBOOK: &str = "\
 name: restart-kubelet
 when: { finding: apiserver-down, for: 1s }
@@ -35,41 +36,41 @@ steps:
 verify: { cleared: apiserver-down, within: 180s, steady-for: 20s }
 on-failure: reboot-unrevived
 ";
-/// A kubelet that is told to end takes so long.
-const STOPS_WITHIN: Duration = Duration::from_secs(2);
-/// Callers go away at instants that are spread over so long: before the restart begins, during it, and after its end.
+/// How long a kubelet takes to stop.
+const KUBELET_STOP_DELAY: Duration = Duration::from_secs(2);
+/// Callers disconnect at times that are spread over this period: before, during and after the restart.
 const SPREAD_MS: u64 = 3_000;
-/// The kubelet must run again after so long, and go on for so long.
-const RUNS_WITHIN: Duration = Duration::from_secs(60);
-const RUNS_FOR: Duration = Duration::from_secs(8);
-/// A supervisor starts a defib that was killed again after this.
-const STARTED_AFTER: Duration = Duration::from_secs(2);
-/// The network is away for so long.
-const CUT_FOR: Duration = Duration::from_secs(10);
-/// What somebody else stopped is watched for so long: more than a repair takes.
-const LEFT_ALONE_FOR: Duration = Duration::from_secs(30);
-/// Somebody else comes so long after a restart of ours that got lost: what stops earlier could be that restart's work.
-const OTHER_AFTER: Duration = Duration::from_secs(10);
-/// defib waits for Talos for two minutes at the longest.
-const ENDS_WITHIN: Duration = Duration::from_secs(130);
-const READY_WITHIN: Duration = Duration::from_secs(180);
-const RESERVED_WITHIN: Duration = Duration::from_secs(60);
+/// The kubelet must run again within this time, and keep running for `STABLE_PERIOD`.
+const KUBELET_START_TIMEOUT: Duration = Duration::from_secs(60);
+const STABLE_PERIOD: Duration = Duration::from_secs(8);
+/// A supervisor restarts a killed defib after this delay.
+const SUPERVISOR_DELAY: Duration = Duration::from_secs(2);
+/// How long the network is down.
+const PARTITION_DURATION: Duration = Duration::from_secs(10);
+/// How long a kubelet that another client stopped is watched: longer than a repair takes.
+const HANDS_OFF_PERIOD: Duration = Duration::from_secs(30);
+/// The other client acts this long after defib's lost restart: an earlier stop could be the effect of that restart.
+const OTHER_CLIENT_DELAY: Duration = Duration::from_secs(10);
+/// defib waits for Talos for at most two minutes.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(130);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What to play.
+/// Options of the drill.
 #[derive(Clone, Debug)]
 pub struct LostCallerOptions {
     /// How many rounds.
     pub rounds: u64,
     /// See [`super::DrillOptions::defib`].
     pub defib: Option<PathBuf>,
-    /// A folder for the story and the lab's logs.
-    pub keep: Option<PathBuf>,
+    /// A directory for the timeline and the lab's logs.
+    pub artifacts_dir: Option<PathBuf>,
 }
 
-/// Who went away, and how.
+/// Which caller disconnected, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Loss {
+pub enum CallerLoss {
     /// `defib run` got SIGTERM.
     Terminated,
     /// `defib run` got SIGKILL, and was started again.
@@ -78,153 +79,161 @@ pub enum Loss {
     Interrupted,
     /// The ops host lost its network for a while.
     CutOff,
-    /// Another program's restart was cut off, of which defib knows nothing.
+    /// Another process's restart was cut off, of which defib knows nothing.
     SomebodyElses,
     /// The same, after a restart of defib's own never reached Talos.
     NeverBegun,
 }
 
-/// One round.
+/// The result of one round.
 #[derive(Clone, Debug, Serialize)]
-pub struct Round {
+pub struct LostCallerRound {
     /// Its number, from 1.
     pub number: u64,
-    /// Who went away.
-    pub loss: Loss,
+    /// Which caller disconnected.
+    pub loss: CallerLoss,
     /// How long after the restart was reserved.
     pub after_ms: u64,
-    /// Whose kubelet.
+    /// The node of the kubelet.
     pub node: String,
-    /// How long after the caller's end, or the network's return, the kubelet ran for good; none: it did not.
+    /// How long after the caller's exit, or the network's return, the kubelet ran stably; `None` if it did not.
     pub runs_after_ms: Option<u64>,
-    /// It was started by a repair.
+    /// Whether a repair started the kubelet.
     pub repaired: bool,
-    /// What should not be.
+    /// The violated expectations.
     pub violations: Vec<String>,
 }
 
-/// All rounds.
+/// The results of all rounds.
 #[derive(Clone, Debug, Serialize)]
-pub struct LostCallers {
+pub struct LostCallerReport {
     /// Every round went as it should.
     pub passed: bool,
-    /// In their order.
-    pub rounds: Vec<Round>,
+    pub rounds: Vec<LostCallerRound>,
 }
 
-/// Plays them all on the lab that is up, or on one that it raises and takes down; tells `tell` a line for each round.
+/// Runs all rounds on the running lab, or on one that it starts and stops. Passes a line for each round to `report`.
 ///
 /// # Errors
-/// [`DrillError`] where a round could not be played.
-pub fn lost_callers(options: &LostCallerOptions, tell: fn(&str)) -> Result<LostCallers, DrillError> {
-    let program = defib::find(options.defib.clone())?;
-    let story = std::sync::Arc::new(Story::new(Told::Nobody));
-    let (lab, raised) = stage::lab(&story)?;
+/// [`DrillError`] if a round could not be run.
+pub fn run_lost_caller(options: &LostCallerOptions, report: fn(&str)) -> Result<LostCallerReport, DrillError> {
+    let binary = defib::find_binary(options.defib.clone())?;
+    let timeline = std::sync::Arc::new(DrillTimeline::new(TimelineOutput::Hidden));
+    let (lab, started_lab) = context::attach_or_start_lab(&timeline)?;
     let claim = lab.claim()?;
-    let played = play(options, &lab, program, &story, tell);
+    let result = run_rounds(options, &lab, binary, &timeline, report);
     drop(claim);
-    let kept = options.keep.as_deref().map_or(Ok(()), |folder| {
-        keep::files(folder, lab.layout()).and_then(|()| keep::words(folder, &story.text(), None))
+    let saved = options.artifacts_dir.as_deref().map_or(Ok(()), |dir| {
+        artifacts::save_files(dir, lab.layout()).and_then(|()| artifacts::save_report(dir, &timeline.text(), None))
     });
-    if raised {
+    if started_lab {
         lab.down()?
     } else {
         lab.heal()?
     }
-    kept?;
-    played
+    saved?;
+    result
 }
 
-fn play(
+fn run_rounds(
     options: &LostCallerOptions,
     lab: &Lab,
-    program: PathBuf,
-    story: &std::sync::Arc<Story>,
-    tell: fn(&str),
-) -> Result<LostCallers, DrillError> {
-    let stage = Stage::set(lab, Some(program), std::sync::Arc::clone(story))?;
+    binary: PathBuf,
+    timeline: &std::sync::Arc<DrillTimeline>,
+    report: fn(&str),
+) -> Result<LostCallerReport, DrillError> {
+    let stage = DrillContext::new(lab, Some(binary), std::sync::Arc::clone(timeline))?;
     let mut rounds = Vec::new();
     for number in 1..=options.rounds {
-        stage.probes.wait("every API server and the VIP to be ready", READY_WITHIN, all_ready)?;
-        let round = Playing::new(&stage, number)?.play()?;
-        tell(&line(&round, options.rounds));
+        stage.probes.wait("every API server and the VIP to be ready", READY_TIMEOUT, all_ready)?;
+        let round = RoundRunner::new(&stage, number)?.run()?;
+        report(&format_round(&round, options.rounds));
         rounds.push(round);
     }
-    Ok(LostCallers { passed: rounds.iter().all(|round| round.violations.is_empty()), rounds })
+    Ok(LostCallerReport { passed: rounds.iter().all(|round| round.violations.is_empty()), rounds })
 }
 
-/// A defib with a journal and a configuration of its own.
-struct Observer {
+/// A defib instance with its own journal and configuration.
+struct DefibInstance {
     config: PathBuf,
     journal: PathBuf,
     log: PathBuf,
 }
 
-impl Observer {
-    /// `arm`: it may restart kubelets by itself.
-    fn new(stage: &Stage<'_>, name: &str, arm: bool) -> Result<Observer, DrillError> {
-        let run = stage.layout.run();
-        let file = |source, path: &Path| DrillError::Lab(LabError::File { path: path.to_owned(), source });
+impl DefibInstance {
+    /// With `allow_restart`, the instance may restart kubelets automatically.
+    fn new(stage: &DrillContext<'_>, name: &str, allow_restart: bool) -> Result<DefibInstance, DrillError> {
+        let run = stage.layout.run_dir();
+        let file_error = |source, path: &Path| DrillError::Lab(LabError::File { path: path.to_owned(), source });
         let template = stage.layout.drill_config();
-        let mut text = std::fs::read_to_string(&template).map_err(|source| file(source, &template))?;
+        let mut text = std::fs::read_to_string(&template).map_err(|source| file_error(source, &template))?;
         let (journal, playbooks) = (run.join(name), run.join("lost-caller-playbooks"));
         for path in [&journal.with_extension("mark"), &journal] {
-            stage::empty(path).map_err(|source| DrillError::Left { path: path.clone(), source })?;
+            context::remove_if_exists(path).map_err(|source| DrillError::Cleanup { path: path.clone(), source })?;
         }
         text = text.replace("journal: drill-journal", &format!("journal: {name}"));
         text = text.replace("playbooks: drill-playbooks", "playbooks: lost-caller-playbooks");
-        if !arm {
+        if !allow_restart {
             text = text.replace("arm-unproven: [restart-kubelet]", "arm: []");
         }
-        std::fs::create_dir_all(&playbooks).map_err(|source| file(source, &playbooks))?;
+        std::fs::create_dir_all(&playbooks).map_err(|source| file_error(source, &playbooks))?;
         let playbook = playbooks.join("restart-kubelet.yaml");
-        std::fs::write(&playbook, PLAYBOOK).map_err(|source| file(source, &playbook))?;
+        std::fs::write(&playbook, PLAYBOOK).map_err(|source| file_error(source, &playbook))?;
         let config = run.join(format!("{name}.yaml"));
-        std::fs::write(&config, text).map_err(|source| file(source, &config))?;
-        Ok(Observer { config, journal: journal.join("journal.sqlite"), log: run.join(format!("{name}.log")) })
+        std::fs::write(&config, text).map_err(|source| file_error(source, &config))?;
+        Ok(DefibInstance { config, journal: journal.join("journal.sqlite"), log: run.join(format!("{name}.log")) })
     }
 
-    fn run(&self, stage: &Stage<'_>) -> Result<Defib, DrillError> {
-        let defib = stage.start(&self.config, &["run"], &self.log)?;
-        wait("defib's /readyz", READY_WITHIN, || stage.defib_is_ready().then_some(()))?;
+    fn run(&self, stage: &DrillContext<'_>) -> Result<DefibProcess, DrillError> {
+        let defib = stage.spawn_defib(&self.config, &["run"], &self.log)?;
+        poll_until("defib's /readyz", READY_TIMEOUT, || stage.defib_is_ready().then_some(()))?;
         Ok(defib)
     }
 
-    fn recover(&self, stage: &Stage<'_>, node: Node) -> Result<Defib, DrillError> {
-        let asked = ["recover", "--yes", "--waive-for", "--wait", "60s", "--playbook", "restart-kubelet", "--node"];
-        stage.start(&self.config, &[&asked[..], &[node.name()]].concat(), &self.log)
+    fn recover(&self, stage: &DrillContext<'_>, node: LabNode) -> Result<DefibProcess, DrillError> {
+        let args = ["recover", "--yes", "--waive-for", "--wait", "60s", "--playbook", "restart-kubelet", "--node"];
+        stage.spawn_defib(&self.config, &[&args[..], &[node.name()]].concat(), &self.log)
     }
 
-    /// When the restart was reserved.
-    fn reserved(&self) -> Result<UnixMs, DrillError> {
-        let reserved = || Journal::read(&self.journal).ok()?.intents.first().map(|intent| intent.reserved_at);
-        Ok(wait("the restart to be reserved", RESERVED_WITHIN, reserved)?)
+    /// Waits until the restart is reserved, and returns that time.
+    fn await_reservation(&self) -> Result<UnixMs, DrillError> {
+        let reserved = || DrillJournal::read(&self.journal).ok()?.intents.first().map(|intent| intent.reserved_at);
+        Ok(poll_until("the restart to be reserved", RESERVE_TIMEOUT, reserved)?)
     }
 }
 
-struct Playing<'a> {
-    stage: &'a Stage<'a>,
-    node: Node,
-    began: UnixMs,
-    round: Round,
+struct RoundRunner<'a> {
+    stage: &'a DrillContext<'a>,
+    node: LabNode,
+    started_at: UnixMs,
+    round: LostCallerRound,
 }
 
-impl<'a> Playing<'a> {
-    fn new(stage: &'a Stage<'a>, number: u64) -> Result<Playing<'a>, DrillError> {
-        let losses =
-            [Loss::Terminated, Loss::Killed, Loss::Interrupted, Loss::CutOff, Loss::SomebodyElses, Loss::NeverBegun];
-        let at = |number: u64, of: usize| usize::try_from(number).unwrap_or(0) % of;
-        let loss = losses.get(at(number - 1, losses.len())).copied().unwrap_or(Loss::Killed);
-        // Each loss comes to each node.
+impl<'a> RoundRunner<'a> {
+    fn new(stage: &'a DrillContext<'a>, number: u64) -> Result<RoundRunner<'a>, DrillError> {
+        let losses = [
+            CallerLoss::Terminated,
+            CallerLoss::Killed,
+            CallerLoss::Interrupted,
+            CallerLoss::CutOff,
+            CallerLoss::SomebodyElses,
+            CallerLoss::NeverBegun,
+        ];
+        let wrap_index = |number: u64, len: usize| usize::try_from(number).unwrap_or(0) % len;
+        let loss = losses.get(wrap_index(number - 1, losses.len())).copied().unwrap_or(CallerLoss::Killed);
+        // Rotate, so that each kind of loss occurs on each node.
         let turn = number + (number - 1) / losses.len() as u64;
-        let node = Node::ALL.get(at(turn, Node::ALL.len())).copied().unwrap_or(Node::Cp1);
-        // Steps of the golden section fall evenly, however many there are.
+        let node = LabNode::CONTROL_PLANES
+            .get(wrap_index(turn, LabNode::CONTROL_PLANES.len()))
+            .copied()
+            .unwrap_or(LabNode::Cp1);
+        // Golden-ratio steps are evenly distributed for any number of rounds.
         let after_ms = match loss {
-            // Nothing is to be seen but where the other one's is cut off for good.
-            Loss::SomebodyElses | Loss::NeverBegun => 500,
+            // These rounds only show something if the other client's restart is really cut off.
+            CallerLoss::SomebodyElses | CallerLoss::NeverBegun => 500,
             _ => number * 618 * SPREAD_MS / 1_000 % SPREAD_MS,
         };
-        let round = Round {
+        let round = LostCallerRound {
             number,
             loss,
             after_ms,
@@ -233,181 +242,191 @@ impl<'a> Playing<'a> {
             repaired: false,
             violations: Vec::new(),
         };
-        stage.story.say(Voice::Lab, format!("round {number}: {loss:?} on {node} after {after_ms} ms"));
-        Ok(Playing { stage, node, began: now_ms(), round })
+        stage.timeline.log(TimelineSource::Lab, format!("round {number}: {loss:?} on {node} after {after_ms} ms"));
+        Ok(RoundRunner { stage, node, started_at: now_ms(), round })
     }
 
-    fn play(mut self) -> Result<Round, DrillError> {
+    fn run(mut self) -> Result<LostCallerRound, DrillError> {
         let stage = self.stage;
-        let own = Observer::new(stage, "lost-caller", self.round.loss != Loss::SomebodyElses)?;
+        let instance = DefibInstance::new(stage, "lost-caller", self.round.loss != CallerLoss::SomebodyElses)?;
         match self.round.loss {
-            Loss::Terminated => {
-                let mut defib = own.run(stage)?;
-                self.cut(&own, &mut defib, Signal::SIGTERM)?;
-                self.ends(&mut defib);
-                self.runs_since(now_ms());
+            CallerLoss::Terminated => {
+                let mut defib = instance.run(stage)?;
+                self.signal_during_restart(&instance, &mut defib, Signal::SIGTERM)?;
+                self.expect_exit(&mut defib);
+                self.await_stable_kubelet(now_ms());
             }
-            Loss::Interrupted => {
-                self.break_down()?;
-                let mut defib = own.recover(stage, self.node)?;
-                self.cut(&own, &mut defib, Signal::SIGINT)?;
-                self.ends(&mut defib);
-                self.runs_since(now_ms());
+            CallerLoss::Interrupted => {
+                self.inject_fault()?;
+                let mut defib = instance.recover(stage, self.node)?;
+                self.signal_during_restart(&instance, &mut defib, Signal::SIGINT)?;
+                self.expect_exit(&mut defib);
+                self.await_stable_kubelet(now_ms());
             }
-            Loss::Killed => {
-                let mut defib = own.run(stage)?;
-                self.cut(&own, &mut defib, Signal::SIGKILL)?;
+            CallerLoss::Killed => {
+                let mut defib = instance.run(stage)?;
+                self.signal_during_restart(&instance, &mut defib, Signal::SIGKILL)?;
                 let killed = now_ms();
-                std::thread::sleep(STARTED_AFTER);
-                let again = own.run(stage)?;
-                self.runs_since(killed);
-                drop(again);
+                std::thread::sleep(SUPERVISOR_DELAY);
+                let restarted = instance.run(stage)?;
+                self.await_stable_kubelet(killed);
+                drop(restarted);
             }
-            Loss::CutOff => {
-                let defib = own.run(stage)?;
-                self.break_down()?;
-                let reserved = own.reserved()?;
+            CallerLoss::CutOff => {
+                let defib = instance.run(stage)?;
+                self.inject_fault()?;
+                let reserved = instance.await_reservation()?;
                 let stage = self.stage;
-                self.at(reserved, || stage.cut_off())?;
-                std::thread::sleep(CUT_FOR);
-                stage.isolate(false)?;
-                self.runs_since(now_ms());
+                self.run_at_offset(reserved, || stage.cut_talos_connections())?;
+                std::thread::sleep(PARTITION_DURATION);
+                stage.set_ops_isolated(false)?;
+                self.await_stable_kubelet(now_ms());
                 drop(defib);
             }
-            Loss::SomebodyElses | Loss::NeverBegun => self.somebody_elses(&own)?,
+            CallerLoss::SomebodyElses | CallerLoss::NeverBegun => self.run_with_other_client(&instance)?,
         }
-        self.judge_calls()?;
+        self.check_calls()?;
         Ok(self.round)
     }
 
-    /// A kubelet stands still, and its API server dies: defib will restart it.
-    fn break_down(&self) -> Result<(), DrillError> {
+    /// Freezes a kubelet and kills its API server, so that defib will restart it.
+    fn inject_fault(&self) -> Result<(), DrillError> {
         self.stage.signal_kubelet(self.node, Signal::SIGSTOP)?;
         self.stage.kill_api_server(self.node).map(drop)
     }
 
-    /// Has the restart begin, and the caller go away by this signal in the middle of it.
-    fn cut(&self, own: &Observer, defib: &mut Defib, by: Signal) -> Result<(), DrillError> {
-        if by != Signal::SIGINT {
-            self.break_down()?;
+    /// Triggers the restart, and sends this signal to the caller during it.
+    fn signal_during_restart(
+        &self,
+        instance: &DefibInstance,
+        defib: &mut DefibProcess,
+        signal: Signal,
+    ) -> Result<(), DrillError> {
+        if signal != Signal::SIGINT {
+            self.inject_fault()?;
         }
-        let reserved = own.reserved()?;
-        self.at(reserved, || {
-            defib.signal(by);
+        let reserved = instance.await_reservation()?;
+        self.run_at_offset(reserved, || {
+            defib.signal(signal);
             Ok(())
         })
     }
 
-    /// Does it at the round's instant, and lets the kubelet go on at its own.
-    fn at(&self, reserved: UnixMs, mut act: impl FnMut() -> Result<(), DrillError>) -> Result<(), DrillError> {
-        let ends = u64::try_from(STOPS_WITHIN.as_millis()).unwrap_or(0);
-        let until = |after_ms: u64| {
-            let left = (reserved + after_ms).saturating_sub(now_ms());
-            std::thread::sleep(Duration::from_millis(left));
+    /// Runs `act` at the round's time, and resumes the kubelet after its stop delay.
+    fn run_at_offset(
+        &self,
+        reserved: UnixMs,
+        mut act: impl FnMut() -> Result<(), DrillError>,
+    ) -> Result<(), DrillError> {
+        let stop_ms = u64::try_from(KUBELET_STOP_DELAY.as_millis()).unwrap_or(0);
+        let sleep_until = |after_ms: u64| {
+            let remaining = (reserved + after_ms).saturating_sub(now_ms());
+            std::thread::sleep(Duration::from_millis(remaining));
         };
-        if self.round.after_ms <= ends {
-            until(self.round.after_ms);
+        if self.round.after_ms <= stop_ms {
+            sleep_until(self.round.after_ms);
             act()?;
         }
-        until(ends);
+        sleep_until(stop_ms);
         self.stage.signal_kubelet(self.node, Signal::SIGCONT)?;
-        if self.round.after_ms > ends {
-            until(self.round.after_ms);
+        if self.round.after_ms > stop_ms {
+            sleep_until(self.round.after_ms);
             act()?;
         }
         Ok(())
     }
 
-    /// It has to end by itself: a program that is killed for its patience has waited for nothing.
-    fn ends(&mut self, defib: &mut Defib) {
-        if !defib.ended(ENDS_WITHIN) {
+    /// Checks that defib exits by itself: if it had to be killed, its waiting would have been useless.
+    fn expect_exit(&mut self, defib: &mut DefibProcess) {
+        if !defib.await_exit(EXIT_TIMEOUT) {
             self.round.violations.push("defib did not end by itself".to_owned());
         }
     }
 
-    /// Waits until the kubelet runs for good.
-    fn runs_since(&mut self, since: UnixMs) {
+    /// Waits until the kubelet runs stably.
+    fn await_stable_kubelet(&mut self, since: UnixMs) {
         let mut from = None;
-        let long = u64::try_from(RUNS_FOR.as_millis()).unwrap_or(u64::MAX);
-        let ran = wait("the kubelet to run for good", RUNS_WITHIN + RUNS_FOR, || {
+        let stable_ms = u64::try_from(STABLE_PERIOD.as_millis()).unwrap_or(u64::MAX);
+        let result = poll_until("the kubelet to run for good", KUBELET_START_TIMEOUT + STABLE_PERIOD, || {
             let now = now_ms();
             let runs = self.stage.kubelet_runs(self.node);
             from = runs.then(|| from.unwrap_or(now));
-            from.filter(|from| now - from >= long)
+            from.filter(|from| now - from >= stable_ms)
         });
-        match ran {
+        match result {
             Ok(from) => self.round.runs_after_ms = Some(from.saturating_sub(since)),
-            Err(late) => self.round.violations.push(late.to_string()),
+            Err(timeout) => self.round.violations.push(timeout.to_string()),
         }
     }
 
-    /// Another program, with a journal of its own, is killed in the middle of its restart. What it left is its own.
-    fn somebody_elses(&mut self, own: &Observer) -> Result<(), DrillError> {
+    /// Kills another process, with its own journal, in the middle of its restart. Only that process may start the
+    /// kubelet again.
+    fn run_with_other_client(&mut self, instance: &DefibInstance) -> Result<(), DrillError> {
         let stage = self.stage;
-        let other = Observer::new(stage, "lost-caller-other", true)?;
-        let defib = own.run(stage)?;
-        if self.round.loss == Loss::NeverBegun {
-            stage.lose_a_restart(self.node)?;
-            self.break_down()?;
-            own.reserved()?;
-            let lost = || stage.lost_the_restart(self.node).then_some(());
-            wait("defib's restart to get lost", RESERVED_WITHIN, lost)?;
-            std::thread::sleep(OTHER_AFTER);
+        let other_client = DefibInstance::new(stage, "lost-caller-other", true)?;
+        let defib = instance.run(stage)?;
+        if self.round.loss == CallerLoss::NeverBegun {
+            stage.drop_next_restart(self.node)?;
+            self.inject_fault()?;
+            instance.await_reservation()?;
+            let lost = || stage.was_restart_dropped(self.node).then_some(());
+            poll_until("defib's restart to get lost", RESERVE_TIMEOUT, lost)?;
+            std::thread::sleep(OTHER_CLIENT_DELAY);
         } else {
-            self.break_down()?;
+            self.inject_fault()?;
         }
-        let recovering = other.recover(stage, self.node)?;
-        let reserved = other.reserved()?;
-        self.at(reserved, || {
+        let recovering = other_client.recover(stage, self.node)?;
+        let reserved = other_client.await_reservation()?;
+        self.run_at_offset(reserved, || {
             recovering.signal(Signal::SIGKILL);
             Ok(())
         })?;
         drop(recovering);
-        let stopped = wait("the kubelet to be left stopped", Duration::from_secs(15), || {
+        let stopped = poll_until("the kubelet to be left stopped", Duration::from_secs(15), || {
             (!stage.kubelet_runs(self.node)).then_some(())
         });
-        if let Err(late) = stopped {
-            self.round.violations.push(late.to_string());
+        if let Err(timeout) = stopped {
+            self.round.violations.push(timeout.to_string());
         }
-        let end = now_ms() + u64::try_from(LEFT_ALONE_FOR.as_millis()).unwrap_or(0);
+        let end = now_ms() + u64::try_from(HANDS_OFF_PERIOD.as_millis()).unwrap_or(0);
         while now_ms() < end {
             if stage.kubelet_runs(self.node) {
                 self.round.violations.push("defib started what somebody else left stopped".to_owned());
                 break;
             }
-            std::thread::sleep(super::clock::LOOK_EVERY);
+            std::thread::sleep(super::clock::POLL_INTERVAL);
         }
         drop(defib);
         let returned = now_ms();
-        let again = other.run(stage)?;
-        self.runs_since(returned);
-        drop(again);
+        let restarted = other_client.run(stage)?;
+        self.await_stable_kubelet(returned);
+        drop(restarted);
         Ok(())
     }
 
     /// One restart and one start at most, and nothing else.
-    fn judge_calls(&mut self) -> Result<(), DrillError> {
-        let calls = self.stage.mutating_calls(self.began)?;
+    fn check_calls(&mut self) -> Result<(), DrillError> {
+        let calls = self.stage.mutating_calls(self.started_at)?;
         let count = |rpc: &str| calls.iter().filter(|call| call.rpc == rpc).count();
         let (restarts, starts) = (count("ServiceRestart"), count("ServiceStart"));
         self.round.repaired = starts > 0;
         if restarts > 1 || starts > 1 || calls.len() > restarts + starts {
-            let made: Vec<String> = calls.iter().map(|call| format!("{} {}", call.rpc, call.node)).collect();
-            self.round.violations.push(format!("calls that change something: {}", made.join(", ")));
+            let descriptions: Vec<String> = calls.iter().map(|call| format!("{} {}", call.rpc, call.node)).collect();
+            self.round.violations.push(format!("calls that change something: {}", descriptions.join(", ")));
         }
         Ok(())
     }
 }
 
-fn line(round: &Round, rounds: u64) -> String {
+fn format_round(round: &LostCallerRound, rounds: u64) -> String {
     let verdict = if round.violations.is_empty() { "ok    " } else { "FAILED" };
-    let ran = round
+    let status = round
         .runs_after_ms
         .map_or_else(|| "does not run".to_owned(), |ms| format!("runs after {}.{} s", ms / 1_000, ms % 1_000 / 100));
-    let by = if round.repaired { ", repaired" } else { "" };
+    let suffix = if round.repaired { ", repaired" } else { "" };
     let loss = format!("{:?}", round.loss);
     let mut line = format!(
-        "{:>3}/{rounds}  {verdict}  {loss:<13} {:>4} ms into the restart of {}: {ran}{by}",
+        "{:>3}/{rounds}  {verdict}  {loss:<13} {:>4} ms into the restart of {}: {status}{suffix}",
         round.number, round.after_ms, round.node
     );
     for violation in &round.violations {
@@ -417,10 +436,10 @@ fn line(round: &Round, rounds: u64) -> String {
     line
 }
 
-impl LostCallers {
+impl LostCallerReport {
     /// The summary in a line.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn summary(&self) -> String {
         let passed = self.rounds.iter().filter(|round| round.violations.is_empty()).count();
         let repaired = self.rounds.iter().filter(|round| round.repaired).count();
         let longest = self.rounds.iter().filter_map(|round| round.runs_after_ms).max().unwrap_or(0);
@@ -438,21 +457,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_says_who_went_away_and_what_became_of_the_kubelet() {
-        let mut round = Round {
+    fn round_line_shows_loss_and_kubelet_outcome() {
+        let mut round = LostCallerRound {
             number: 7,
-            loss: Loss::Killed,
+            loss: CallerLoss::Killed,
             after_ms: 1_326,
             node: "cp2".to_owned(),
             runs_after_ms: Some(14_250),
             repaired: true,
             violations: Vec::new(),
         };
-        let told = line(&round, 100);
-        assert_eq!(told, "  7/100  ok      Killed        1326 ms into the restart of cp2: runs after 14.2 s, repaired");
+        let text = format_round(&round, 100);
+        assert_eq!(text, "  7/100  ok      Killed        1326 ms into the restart of cp2: runs after 14.2 s, repaired");
         (round.runs_after_ms, round.violations) = (None, vec!["waited 68 s for the kubelet".to_owned()]);
-        assert!(line(&round, 100).ends_with("does not run, repaired\n    waited 68 s for the kubelet"));
-        let all = LostCallers { passed: false, rounds: vec![round] };
-        assert!(all.words().starts_with("0 of 1 rounds passed; 1 kubelets"), "{}", all.words());
+        assert!(format_round(&round, 100).ends_with("does not run, repaired\n    waited 68 s for the kubelet"));
+        let report = LostCallerReport { passed: false, rounds: vec![round] };
+        assert!(report.summary().starts_with("0 of 1 rounds passed; 1 kubelets"), "{}", report.summary());
     }
 }

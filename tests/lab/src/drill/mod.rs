@@ -1,52 +1,52 @@
-//! Drills: a control plane is broken as it once broke in earnest, and whoever watches is judged by what comes back.
+//! Drills: break a control plane as it once broke in production, and evaluate how it recovers.
 //!
-//! A drill runs on the lab that is up, or on one that it raises and takes down. It tells its story while it happens,
-//! ends with a table of times, and gives a [`Verdict`]. The lab judges, not defib: what was done is read from the
-//! machineds' call logs, service is what the lab's own probes see. Whatever happens, the faults are healed at the end.
-//! Left out: any knowledge of how defib decides.
+//! A drill runs on the lab that is up, or starts one and takes it down afterwards. It prints its timeline as events
+//! happen, ends with a table of times, and returns a [`DrillVerdict`]. The lab evaluates the result, not defib: actions
+//! are read from the machineds' call logs, and availability from the lab's own probes. Faults are always healed at the
+//! end. A drill knows nothing about how defib decides.
 
+mod artifacts;
 mod back_off;
-mod beneath;
 mod brief;
 mod client;
 mod clock;
+mod context;
 mod defib;
+mod host_starvation;
 mod host_starved;
 mod incident_a;
 mod incident_b;
 mod journal;
-mod judge;
-mod keep;
 mod kubelet_log;
 mod lost_caller;
-mod many;
 mod probe;
+mod repeat;
 mod report;
-mod stage;
-mod story;
 mod summary;
+mod timeline;
+mod verdict;
 mod vip_lost;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub use clock::Late;
-pub use defib::DefibError;
-pub use incident_b::{Memory, collect};
-pub use journal::JournalError;
-pub use judge::{Action, Client, Held, Verdict};
-pub use keep::KeepError;
-pub use lost_caller::{Loss, LostCallerOptions, LostCallers, Round, lost_callers};
-pub use many::{Many, ManyOptions, Run, many};
-pub use probe::ProbeError;
+pub use artifacts::ArtifactError;
+pub use clock::WaitTimeoutError;
+pub use defib::DefibProcessError;
+pub use incident_b::{MemoryVerdict, run_collector};
+pub use journal::DrillJournalError;
+pub use lost_caller::{CallerLoss, LostCallerOptions, LostCallerReport, LostCallerRound, run_lost_caller};
+pub use probe::LabProbeError;
+pub use repeat::{DrillRunResult, DrillSeries, DrillSeriesOptions, run_series};
+pub use verdict::{BlockerSummary, DrillVerdict, FallbackVerdict, PerformedAction};
 
-use crate::https::HttpsError;
-use crate::proxmox::EstateError;
+use crate::https::LabHttpsError;
+use crate::proxmox::InventoryError;
 use crate::{Lab, LabError};
-use stage::Stage;
-pub use story::Told;
-use story::{Story, Voice};
-pub use summary::SummaryError;
+use context::DrillContext;
+pub use summary::DrillSummaryError;
+pub use timeline::TimelineOutput;
+use timeline::{DrillTimeline, TimelineSource};
 
 /// The names of all drills.
 pub const DRILLS: [&str; 5] = [BACK_OFF, vip_lost::NAME, HOST_STARVED, INCIDENT_A, INCIDENT_B];
@@ -54,24 +54,24 @@ pub const DRILLS: [&str; 5] = [BACK_OFF, vip_lost::NAME, HOST_STARVED, INCIDENT_
 pub const BACK_OFF: &str = back_off::NAME;
 /// The drill of incident A's beginning, where defib may help at once.
 pub const HOST_STARVED: &str = host_starved::NAME;
-/// The drill of incident A, whole.
+/// The drill of the whole of incident A.
 pub const INCIDENT_A: &str = incident_a::NAME;
-/// The drill of incident B. It raises a lab of its own.
+/// The drill of incident B. It starts its own lab.
 pub const INCIDENT_B: &str = incident_b::NAME;
 
-/// What to drill, and how to tell it.
+/// Which drill to run, and how to report it.
 #[derive(Clone, Debug)]
 pub struct DrillOptions {
     /// One of [`DRILLS`].
     pub name: String,
-    /// Without it, the cluster is alone: how long does it need by itself?
+    /// If `false`, measures how long the cluster needs by itself.
     pub with_defib: bool,
-    /// The program; none: `DEFIB_BIN`, else `defib` beside this executable.
+    /// The defib binary. Defaults to `DEFIB_BIN`, then to `defib` beside this executable.
     pub defib: Option<PathBuf>,
-    /// A folder that gets the story, the verdict, the journal and the logs; made when missing.
-    pub keep: Option<PathBuf>,
-    /// Where the story is told; it is kept whole all the same.
-    pub told: Told,
+    /// A directory for the timeline, the verdict, the journal and the logs; created if missing.
+    pub artifacts_dir: Option<PathBuf>,
+    /// Where the timeline is printed. It is always saved in full.
+    pub output: TimelineOutput,
 }
 
 /// Why a drill has no verdict.
@@ -83,102 +83,105 @@ pub enum DrillError {
     /// The lab failed.
     #[error(transparent)]
     Lab(#[from] LabError),
-    /// It is about what defib alone provides.
+    /// The drill tests something that only defib provides.
     #[error("the drill {0} is about defib's lifeline: without defib there is nothing to judge")]
     NeedsDefib(&'static str),
-    /// It cannot use the lab that is up.
+    /// The drill cannot use the lab that is up.
     #[error("the drill {0} starts a lab of its own: run `defib-lab down` first, or set DEFIB_LAB to another name")]
     NeedsOwnLab(&'static str),
     /// The kernel's log could not be followed.
     #[error("cannot read the kernel's log, /dev/kmsg")]
     KernelLog(#[source] std::io::Error),
-    /// Something did not come in time.
+    /// A wait timed out.
     #[error(transparent)]
-    Late(#[from] Late),
+    Timeout(#[from] WaitTimeoutError),
     /// defib does not run.
     #[error(transparent)]
-    Defib(#[from] DefibError),
-    /// What the Proxmox beneath the nodes has is not known.
+    Defib(#[from] DefibProcessError),
+    /// The inventory of the lab's Proxmox cannot be read.
     #[error(transparent)]
-    Estate(#[from] EstateError),
-    /// defib's journal tells nothing.
+    Inventory(#[from] InventoryError),
+    /// defib's journal cannot be read.
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    Journal(#[from] DrillJournalError),
     /// The lab's own probes do not run.
     #[error(transparent)]
-    Probe(#[from] ProbeError),
+    Probe(#[from] LabProbeError),
     /// The lab's own probes have no client.
     #[error("the lab's own probes have no client")]
-    Client(#[from] HttpsError),
+    Client(#[from] LabHttpsError),
     /// A kubelet's log could not be followed.
     #[error("cannot read a kubelet's log")]
     KubeletLog(#[source] std::io::Error),
-    /// What an earlier drill left could not be removed.
+    /// Files of an earlier drill could not be removed.
     #[error("cannot remove {}, which an earlier drill left", path.display())]
-    Left {
-        /// The file or folder.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// What earlier runs came to is not known, or these could not be kept.
+    Cleanup { path: PathBuf, source: std::io::Error },
+    /// The results of earlier runs cannot be read, or the new ones cannot be saved.
     #[error(transparent)]
-    Summary(#[from] SummaryError),
-    /// The story and the logs could not be kept.
+    Summary(#[from] DrillSummaryError),
+    /// The timeline and the logs could not be saved.
     #[error(transparent)]
-    Keep(#[from] KeepError),
+    Artifacts(#[from] ArtifactError),
 }
 
-/// Runs a drill from beginning to end and heals, or takes down, the lab after it. The story is told where
-/// [`DrillOptions::told`] says; the verdict is the caller's to print.
-pub fn run(options: &DrillOptions) -> Result<Verdict, DrillError> {
+/// Runs a drill, then heals the lab or takes it down. Prints the timeline as [`DrillOptions::output`] specifies; the
+/// caller prints the verdict.
+pub fn run(options: &DrillOptions) -> Result<DrillVerdict, DrillError> {
     if !DRILLS.contains(&options.name.as_str()) {
         return Err(DrillError::Unknown(options.name.clone()));
     }
-    let program = options.with_defib.then(|| defib::find(options.defib.clone())).transpose()?;
-    let story = Arc::new(Story::new(options.told));
-    let (lab, raised) = match options.name.as_str() {
-        INCIDENT_B => (stage::own_lab(INCIDENT_B, incident_b::lab, &story)?, true),
-        _ => stage::lab(&story)?,
+    let binary = options.with_defib.then(|| defib::find_binary(options.defib.clone())).transpose()?;
+    let timeline = Arc::new(DrillTimeline::new(options.output));
+    let (lab, started_lab) = match options.name.as_str() {
+        INCIDENT_B => (context::start_dedicated_lab(INCIDENT_B, incident_b::lab_options, &timeline)?, true),
+        _ => context::attach_or_start_lab(&timeline)?,
     };
     let claim = lab.claim()?;
-    let verdict = perform(&options.name, &lab, program.clone(), &story);
+    let verdict = perform(&options.name, &lab, binary.clone(), &timeline);
     drop(claim);
-    // Kept also when there is no verdict: that is when it is needed most. And before the lab, with its logs, is gone.
-    let kept = options.keep.as_deref().map_or(Ok(()), |folder| keep::files(folder, lab.layout()));
-    let after = if raised {
-        story.say(Voice::Lab, "takes the lab down");
+    // Save the artifacts even without a verdict, when they are needed most, and before the lab's logs are gone.
+    let saved = options.artifacts_dir.as_deref().map_or(Ok(()), |dir| artifacts::save_files(dir, lab.layout()));
+    let cleanup = if started_lab {
+        timeline.log(TimelineSource::Lab, "takes the lab down");
         lab.down()
     } else {
-        story.say(Voice::Lab, "heals the lab and restarts its kubelets, so that no back-off is left");
+        timeline.log(TimelineSource::Lab, "heals the lab and restarts its kubelets, so that no back-off is left");
         lab.heal()
     };
     if let Ok(verdict) = &verdict {
-        story.close(&report::table(verdict, options.with_defib));
+        timeline.append_raw(&report::render_table(verdict, options.with_defib));
         let mut next = None;
-        if let (Some(program), Some(folder)) = (&program, &options.keep) {
-            let here = std::env::current_dir().unwrap_or_default();
-            let program = options.defib.as_ref().unwrap_or(program);
-            story.close(&format!("\n{}", next.insert(report::next(program, &keep::config(folder), &here))));
+        if let (Some(binary), Some(dir)) = (&binary, &options.artifacts_dir) {
+            let current_dir = std::env::current_dir().unwrap_or_default();
+            let binary = options.defib.as_ref().unwrap_or(binary);
+            timeline.append_raw(&format!(
+                "\n{}",
+                next.insert(report::history_command(binary, &artifacts::config_path(dir), &current_dir))
+            ));
         }
-        story.close_brief(&report::brief_summary(verdict, options.with_defib, next));
+        timeline.append_brief(&report::brief_summary(verdict, options.with_defib, next));
     }
-    if let Some(folder) = &options.keep {
-        keep::words(folder, &story.text(), verdict.as_ref().ok())?;
+    if let Some(dir) = &options.artifacts_dir {
+        artifacts::save_report(dir, &timeline.text(), verdict.as_ref().ok())?;
     }
     let verdict = verdict?;
-    kept?;
-    after?;
+    saved?;
+    cleanup?;
     Ok(verdict)
 }
 
-fn perform(name: &str, lab: &Lab, program: Option<PathBuf>, story: &Arc<Story>) -> Result<Verdict, DrillError> {
-    let mut stage = Stage::set(lab, program, Arc::clone(story))?;
+fn perform(
+    name: &str,
+    lab: &Lab,
+    binary: Option<PathBuf>,
+    timeline: &Arc<DrillTimeline>,
+) -> Result<DrillVerdict, DrillError> {
+    let mut context = DrillContext::new(lab, binary, Arc::clone(timeline))?;
     match name {
-        vip_lost::NAME => vip_lost::perform(&mut stage),
-        host_starved::NAME => host_starved::perform(&mut stage),
-        incident_a::NAME => incident_a::perform(&mut stage),
-        incident_b::NAME => incident_b::perform(&mut stage),
-        _ => back_off::perform(&mut stage),
+        vip_lost::NAME => vip_lost::run_drill(&mut context),
+        host_starved::NAME => host_starved::run_drill(&mut context),
+        incident_a::NAME => incident_a::run_drill(&mut context),
+        incident_b::NAME => incident_b::run_drill(&mut context),
+        _ => back_off::perform(&mut context),
     }
 }

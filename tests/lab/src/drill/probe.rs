@@ -1,9 +1,8 @@
-//! The lab's own eyes: from the ops host it asks every API server, and the VIP, for `/readyz`.
+//! The lab's own probes, which request `/readyz` from every API server and the VIP, from the ops host.
 //!
-//! They judge a drill, so they share nothing with defib: a thread of their own in the ops host's network namespace, a
-//! fresh connection for every question, four questions a second to each target. What they see is kept as the latest
-//! sight and the unbroken run of good answers that it belongs to. That a target turns ready, or ceases to be, is told
-//! in the story. Left out: history.
+//! They are used to evaluate a drill, so they share nothing with defib: a dedicated thread in the ops host's network
+//! namespace, a new connection for every request, four requests per second to each target. They keep the latest result
+//! and the streak of successes that it belongs to, but no history. Changes of readiness are logged to the timeline.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,52 +14,52 @@ use hyper::Method;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::clock::{Late, UnixMs, now_ms};
-use super::story::{Story, Voice};
-use crate::https::{HttpsClient, HttpsError};
+use super::clock::{UnixMs, WaitTimeoutError, now_ms};
+use super::timeline::{DrillTimeline, TimelineSource};
+use crate::https::{LabHttpsClient, LabHttpsError};
 
-/// Between the beginnings of two questions to one target.
-const ASK_EVERY: Duration = Duration::from_millis(250);
-/// For a whole question: connection, TLS, answer.
-const ASK_DEADLINE: Duration = Duration::from_secs(1);
+/// The interval between the starts of two requests to one target.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout of a whole request: connection, TLS and response.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Service is back when this many answers in a row are good …
-const STEADY_ANSWERS: u32 = 5;
+const MIN_STREAK_RESPONSES: u32 = 5;
 /// … and the first and the last of them are this far apart.
-const STEADY_MS: u64 = 10_000;
+const MIN_STREAK_MS: u64 = 10_000;
 
-/// Why there are no eyes.
+/// Why the probes could not start.
 #[derive(Debug, thiserror::Error)]
-pub enum ProbeError {
-    /// The probes' thread could not be made.
+pub enum LabProbeError {
+    /// The probe thread could not be created.
     #[error("cannot start the lab's own probes")]
     Start(#[source] std::io::Error),
-    /// It could not enter the ops host's namespace.
+    /// The thread could not enter the ops host's namespace.
     #[error("the lab's own probes cannot enter the ops host's namespace")]
     Enter(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// What one question came to.
+/// The result of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Sight {
+pub(super) enum ReadyzResult {
     /// 200.
     Ready,
     /// Another status.
     Status(u16),
-    /// Nobody took the connection.
+    /// The connection was refused.
     Refused,
-    /// Nothing within 1 s.
-    Silent,
+    /// No response within 1 s.
+    TimedOut,
     /// TLS or HTTP broke.
     Broken,
 }
 
-impl Sight {
-    fn of(answer: Result<u16, &HttpsError>) -> Self {
-        match answer {
+impl ReadyzResult {
+    fn from_response(response: Result<u16, &LabHttpsError>) -> Self {
+        match response {
             Ok(200) => Self::Ready,
             Ok(status) => Self::Status(status),
-            Err(HttpsError::Connect { .. }) => Self::Refused,
-            Err(HttpsError::Silent { .. }) => Self::Silent,
+            Err(LabHttpsError::Connect { .. }) => Self::Refused,
+            Err(LabHttpsError::Timeout { .. }) => Self::TimedOut,
             Err(_) => Self::Broken,
         }
     }
@@ -69,147 +68,148 @@ impl Sight {
         *self == Self::Ready
     }
 
-    fn text(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::Ready => "ready (200)".to_owned(),
             Self::Status(status) => format!("answers {status}"),
             Self::Refused => "takes no connection".to_owned(),
-            Self::Silent => "is silent".to_owned(),
+            Self::TimedOut => "is silent".to_owned(),
             Self::Broken => "breaks off".to_owned(),
         }
     }
 }
 
-/// An unbroken run of good answers.
+/// An unbroken streak of successful responses.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Steady {
+pub(super) struct SuccessStreak {
     first: Option<UnixMs>,
     last: UnixMs,
-    answers: u32,
+    responses: u32,
 }
 
-impl Steady {
-    fn feed(&mut self, at: UnixMs, good: bool) {
-        if !good {
+impl SuccessStreak {
+    fn record(&mut self, at: UnixMs, success: bool) {
+        if !success {
             *self = Self::default();
             return;
         }
         self.first.get_or_insert(at);
         self.last = at;
-        self.answers = self.answers.saturating_add(1);
+        self.responses = self.responses.saturating_add(1);
     }
 
-    /// When the present run began.
-    pub(super) fn began(&self) -> Option<UnixMs> {
+    /// Returns when the current streak began.
+    pub(super) fn started_at(&self) -> Option<UnixMs> {
         self.first
     }
 
-    /// When the present run began, once it is long enough to count as service.
-    pub(super) fn restored(&self) -> Option<UnixMs> {
+    /// Returns when the current streak began, once it is long enough to count as restored service.
+    pub(super) fn restored_at(&self) -> Option<UnixMs> {
         let first = self.first?;
-        (self.answers >= STEADY_ANSWERS && self.last - first >= STEADY_MS).then_some(first)
+        (self.responses >= MIN_STREAK_RESPONSES && self.last - first >= MIN_STREAK_MS).then_some(first)
     }
 }
 
-/// One target as seen last.
+/// The latest state of one target.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Track {
-    /// The latest sight; none before the first answer.
-    pub(super) sight: Option<Sight>,
-    /// The run of good answers that it belongs to.
-    pub(super) steady: Steady,
-    /// The first good answer since [`Probes::forget`].
-    pub(super) first_good: Option<UnixMs>,
+pub(super) struct TargetState {
+    /// The latest result; `None` before the first response.
+    pub(super) latest: Option<ReadyzResult>,
+    /// The streak that the latest result belongs to.
+    pub(super) streak: SuccessStreak,
+    /// The first success since [`ReadyzProbes::reset_streaks`].
+    pub(super) first_success: Option<UnixMs>,
 }
 
-/// All targets as seen last, by name.
-pub(super) type Tracks = BTreeMap<String, Track>;
+/// The latest state of all targets, by name.
+pub(super) type TargetStates = BTreeMap<String, TargetState>;
 
 #[derive(Default)]
-struct Board {
-    tracks: Mutex<Tracks>,
+struct SharedTargetStates {
+    states: Mutex<TargetStates>,
     changed: Condvar,
 }
 
 /// The running probes; they end when this is dropped.
-pub(super) struct Probes {
-    board: Arc<Board>,
+pub(super) struct ReadyzProbes {
+    shared_states: Arc<SharedTargetStates>,
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Probes {
-    /// Begins to ask `targets` (name, address) with `client`, on a thread that has called `enter` to join the ops host.
+impl ReadyzProbes {
+    /// Starts probing `targets` (name, address) with `client`, on a thread that first calls `enter` to join the ops
+    /// host.
     pub(super) fn start(
         targets: Vec<(String, SocketAddr)>,
-        client: HttpsClient,
-        story: Arc<Story>,
+        client: LabHttpsClient,
+        timeline: Arc<DrillTimeline>,
         enter: impl FnOnce() -> Result<(), Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
-    ) -> Result<Self, ProbeError> {
-        let board = Arc::new(Board::default());
+    ) -> Result<Self, LabProbeError> {
+        let shared_states = Arc::new(SharedTargetStates::default());
         let (stop, stopped) = watch::channel(false);
-        let (say, entered) = std::sync::mpsc::sync_channel(1);
-        let shared = Arc::clone(&board);
+        let (entered_tx, entered) = std::sync::mpsc::sync_channel(1);
+        let shared = Arc::clone(&shared_states);
         let thread = std::thread::Builder::new()
             .name("probes".to_owned())
             .spawn(move || {
-                let runtime = enter().map_err(ProbeError::Enter).and_then(|()| {
+                let runtime = enter().map_err(LabProbeError::Enter).and_then(|()| {
                     // One thread only: sockets belong to the namespace of the thread that makes them.
-                    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ProbeError::Start)
+                    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LabProbeError::Start)
                 });
                 match runtime {
                     Ok(runtime) => {
-                        let _ = say.send(Ok(()));
-                        runtime.block_on(ask_all(targets, client, shared, story, stopped));
+                        let _ = entered_tx.send(Ok(()));
+                        runtime.block_on(probe_all(targets, client, shared, timeline, stopped));
                     }
                     Err(e) => {
-                        let _ = say.send(Err(e));
+                        let _ = entered_tx.send(Err(e));
                     }
                 }
             })
-            .map_err(ProbeError::Start)?;
+            .map_err(LabProbeError::Start)?;
         let gone = || std::io::Error::other("the thread ended at once");
-        entered.recv().map_err(|_| ProbeError::Start(gone()))??;
-        Ok(Self { board, stop, thread: Some(thread) })
+        entered.recv().map_err(|_| LabProbeError::Start(gone()))??;
+        Ok(Self { shared_states, stop, thread: Some(thread) })
     }
 
-    /// Forgets every good answer: from here on they count anew.
-    pub(super) fn forget(&self) {
-        for track in lock(&self.board.tracks).values_mut() {
-            track.steady = Steady::default();
-            track.first_good = None;
+    /// Resets all streaks and first successes.
+    pub(super) fn reset_streaks(&self) {
+        for state in lock(&self.shared_states.states).values_mut() {
+            state.streak = SuccessStreak::default();
+            state.first_success = None;
         }
     }
 
-    /// What `look` makes of what was seen last.
-    pub(super) fn look<T>(&self, look: impl FnOnce(&Tracks) -> T) -> T {
-        look(&lock(&self.board.tracks))
+    /// Calls `inspect` with the latest state.
+    pub(super) fn inspect<T>(&self, inspect: impl FnOnce(&TargetStates) -> T) -> T {
+        inspect(&lock(&self.shared_states.states))
     }
 
-    /// Waits until `look` finds something in what was seen, at most for `deadline`.
+    /// Waits at most `timeout` until `inspect` returns a value for the latest state.
     pub(super) fn wait<T>(
         &self,
-        what: &str,
-        deadline: Duration,
-        mut look: impl FnMut(&Tracks) -> Option<T>,
-    ) -> Result<T, Late> {
-        let end = Instant::now() + deadline;
-        let mut tracks = lock(&self.board.tracks);
+        description: &str,
+        timeout: Duration,
+        mut inspect: impl FnMut(&TargetStates) -> Option<T>,
+    ) -> Result<T, WaitTimeoutError> {
+        let deadline = Instant::now() + timeout;
+        let mut states = lock(&self.shared_states.states);
         loop {
-            if let Some(found) = look(&tracks) {
+            if let Some(found) = inspect(&states) {
                 return Ok(found);
             }
-            let left = end.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Err(Late { what: what.to_owned(), waited: deadline });
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
+                return Err(WaitTimeoutError { description: description.to_owned(), waited: timeout });
             }
-            let woken = self.board.changed.wait_timeout(tracks, left);
-            tracks = woken.unwrap_or_else(PoisonError::into_inner).0;
+            let woken = self.shared_states.changed.wait_timeout(states, remaining);
+            states = woken.unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 }
 
-impl Drop for Probes {
+impl Drop for ReadyzProbes {
     fn drop(&mut self) {
         let _ = self.stop.send(true);
         if let Some(thread) = self.thread.take() {
@@ -218,48 +218,54 @@ impl Drop for Probes {
     }
 }
 
-async fn ask_all(
+async fn probe_all(
     targets: Vec<(String, SocketAddr)>,
-    client: HttpsClient,
-    board: Arc<Board>,
-    story: Arc<Story>,
+    client: LabHttpsClient,
+    shared_states: Arc<SharedTargetStates>,
+    timeline: Arc<DrillTimeline>,
     mut stopped: watch::Receiver<bool>,
 ) {
     // Dropped at the end, which ends its tasks.
-    let mut asking = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for (name, address) in targets {
-        asking.spawn(ask(name, address, client.clone(), Arc::clone(&board), Arc::clone(&story)));
+        tasks.spawn(probe_target(name, address, client.clone(), Arc::clone(&shared_states), Arc::clone(&timeline)));
     }
-    // An error is the sender's end, a reason to stop as well.
+    // An error means that the sender was dropped, which is also a reason to stop.
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
-async fn ask(name: String, address: SocketAddr, client: HttpsClient, board: Arc<Board>, story: Arc<Story>) {
-    let mut tick = tokio::time::interval(ASK_EVERY);
+async fn probe_target(
+    name: String,
+    address: SocketAddr,
+    client: LabHttpsClient,
+    shared_states: Arc<SharedTargetStates>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let mut tick = tokio::time::interval(PROBE_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let question = (Method::GET, "/readyz", Vec::new());
-        let answer = client.ask(address, question, ASK_DEADLINE).await.map(|answer| answer.status);
-        let sight = Sight::of(answer.as_ref().copied());
-        let mut tracks = lock(&board.tracks);
-        let track = tracks.entry(name.clone()).or_default();
+        let request = (Method::GET, "/readyz", Vec::new());
+        let response = client.send(address, request, PROBE_TIMEOUT).await.map(|response| response.status);
+        let result = ReadyzResult::from_response(response.as_ref().copied());
+        let mut states = lock(&shared_states.states);
+        let state = states.entry(name.clone()).or_default();
         let at = now_ms();
-        track.steady.feed(at, sight.is_ready());
-        track.first_good = track.first_good.or(track.steady.began());
-        // Told when it turns ready or ceases to be: how it is not ready changes all the time.
-        let changed = track.sight.as_ref().map(Sight::is_ready) != Some(sight.is_ready());
-        track.sight = Some(sight.clone());
-        drop(tracks);
-        board.changed.notify_all();
+        state.streak.record(at, result.is_ready());
+        state.first_success = state.first_success.or(state.streak.started_at());
+        // Log only changes of readiness: the kind of failure changes all the time.
+        let changed = state.latest.as_ref().map(ReadyzResult::is_ready) != Some(result.is_ready());
+        state.latest = Some(result.clone());
+        drop(states);
+        shared_states.changed.notify_all();
         if changed {
-            story.say(Voice::Probe, format!("{name} {}", sight.text()));
+            timeline.log(TimelineSource::Probe, format!("{name} {}", result.describe()));
         }
     }
 }
 
-fn lock(tracks: &Mutex<Tracks>) -> MutexGuard<'_, Tracks> {
-    tracks.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(states: &Mutex<TargetStates>) -> MutexGuard<'_, TargetStates> {
+    states.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -267,28 +273,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn service_is_back_at_the_first_of_five_good_answers_over_ten_seconds() {
-        let mut steady = Steady::default();
+    fn service_is_restored_at_first_of_five_successes_over_ten_seconds() {
+        let mut streak = SuccessStreak::default();
         for at in [1_000, 1_250, 1_500, 1_750, 10_999] {
-            steady.feed(at, true);
+            streak.record(at, true);
         }
-        assert_eq!((steady.began(), steady.restored()), (Some(1_000), None), "not ten seconds yet");
-        steady.feed(11_000, true);
-        assert_eq!(steady.restored(), Some(1_000));
+        assert_eq!((streak.started_at(), streak.restored_at()), (Some(1_000), None), "not ten seconds yet");
+        streak.record(11_000, true);
+        assert_eq!(streak.restored_at(), Some(1_000));
     }
 
     #[test]
-    fn one_bad_answer_begins_anew() {
-        let mut steady = Steady::default();
-        steady.feed(0, true);
-        steady.feed(5_000, false);
-        assert_eq!(steady.began(), None);
-        steady.feed(6_000, true);
-        steady.feed(20_000, true);
-        assert_eq!(steady.restored(), None, "two answers are not five");
+    fn one_failure_resets_the_streak() {
+        let mut streak = SuccessStreak::default();
+        streak.record(0, true);
+        streak.record(5_000, false);
+        assert_eq!(streak.started_at(), None);
+        streak.record(6_000, true);
+        streak.record(20_000, true);
+        assert_eq!(streak.restored_at(), None, "two answers are not five");
         for at in 20_001..20_004 {
-            steady.feed(at, true);
+            streak.record(at, true);
         }
-        assert_eq!(steady.restored(), Some(6_000));
+        assert_eq!(streak.restored_at(), Some(6_000));
     }
 }

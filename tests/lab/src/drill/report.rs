@@ -1,25 +1,25 @@
-//! The end of the story: a verdict as a table that a person reads.
+//! Renders a verdict as a human-readable table.
 //!
-//! Pure. Left out: the JSON, which is the verdict itself.
+//! Pure. The JSON output is the serialized verdict itself.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-use super::incident_b::Memory;
-use super::judge::{Client, Verdict};
+use super::incident_b::MemoryVerdict;
+use super::verdict::{DrillVerdict, FallbackVerdict};
 
-/// How fine the times of service are.
-const PROBES: &str = "(the lab's probes ask four times a second each)";
+/// A footnote on the resolution of the measured times.
+const PROBE_FOOTNOTE: &str = "(the lab's probes ask four times a second each)";
 
-/// The table, then the verdict in a sentence.
-pub(super) fn table(verdict: &Verdict, with_defib: bool) -> String {
+/// Renders the table, followed by the verdict in one sentence.
+pub(super) fn render_table(verdict: &DrillVerdict, with_defib: bool) -> String {
     if let Some(client) = &verdict.client {
-        return through(verdict, client);
+        return render_fallback_table(verdict, client);
     }
     let mut rows = match &verdict.memory {
-        Some(memory) => of_memory(verdict, memory, with_defib),
-        None => of_contention(verdict, with_defib),
+        Some(memory) => memory_rows(verdict, memory, with_defib),
+        None => contention_rows(verdict, with_defib),
     };
     if with_defib {
         rows.push(("root cause", verdict.root.clone().unwrap_or_else(|| "not named".to_owned())));
@@ -27,11 +27,11 @@ pub(super) fn table(verdict: &Verdict, with_defib: bool) -> String {
     for action in &verdict.actions {
         rows.push(("done", format!("{} on {}: {}", action.action, action.node, action.outcome)));
     }
-    let mut held: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for hold in &verdict.holds {
-        held.entry(&hold.check).or_default().extend(hold.node.as_deref());
+    let mut blocked_nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for blocker in &verdict.blockers {
+        blocked_nodes.entry(&blocker.check).or_default().extend(blocker.node.as_deref());
     }
-    for (check, nodes) in held {
+    for (check, nodes) in blocked_nodes {
         rows.push(("held for a while", format!("{check} ({})", nodes.join(", "))));
     }
     for violation in &verdict.violations {
@@ -43,53 +43,57 @@ pub(super) fn table(verdict: &Verdict, with_defib: bool) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {name:<width$}  {value}");
     }
-    let _ = write!(text, "  {PROBES}\n\n{}: {}", verdict.drill, sentence(verdict, with_defib));
+    let _ = write!(text, "  {PROBE_FOOTNOTE}\n\n{}: {}", verdict.drill, conclusion_text(verdict, with_defib));
     text
 }
 
-/// The closing lines of the short form. The last one has the time saved. `next` is the command that reads the journal.
-pub(super) fn brief_summary(verdict: &Verdict, with_defib: bool, next: Option<String>) -> String {
+/// The closing lines of the short form. The last one has the time saved. `next_command` is the command that reads the
+/// journal.
+pub(super) fn brief_summary(verdict: &DrillVerdict, with_defib: bool, next_command: Option<String>) -> String {
     let mut lines = vec![String::new()];
-    lines.extend(next);
-    lines.push(format!("RESULT  {}", sentence(verdict, with_defib)));
+    lines.extend(next_command);
+    lines.push(format!("RESULT  {}", conclusion_text(verdict, with_defib)));
     lines.extend(verdict.violations.first().map(|violation| format!("        {violation}")));
     if let (true, Some(ready), Some(left)) = (verdict.ok && with_defib, verdict.api_ready_ms, verdict.back_off_left_ms)
     {
-        lines.push(format!("        an API server was ready {} after quorum returned", seconds(Some(ready))));
-        lines.push(format!("        without defib, the kubelets would have waited {}", seconds(Some(left))));
+        lines.push(format!("        an API server was ready {} after quorum returned", format_seconds(Some(ready))));
+        lines.push(format!("        without defib, the kubelets would have waited {}", format_seconds(Some(left))));
         lines.push(format!("TIME SAVED  {} s", left.saturating_sub(ready) / 1_000));
     }
     lines.join("\n")
 }
 
-fn of_contention(verdict: &Verdict, with_defib: bool) -> Vec<(&'static str, String)> {
+fn contention_rows(verdict: &DrillVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     if with_defib {
-        rows.push(("first finding, after the first fault", seconds(verdict.detected_ms)));
-        rows.push(("first action, after the contention ended", verdict.acted_ms.map_or("never".to_owned(), tenths)));
+        rows.push(("first finding, after the first fault", format_seconds(verdict.detected_ms)));
+        rows.push((
+            "first action, after the contention ended",
+            verdict.acted_ms.map_or("never".to_owned(), format_tenths),
+        ));
     }
-    rows.push(("an API server ready, after the contention ended", seconds(verdict.api_ready_ms)));
-    rows.push(("the VIP serves again, after the contention ended", seconds(verdict.restored_ms)));
+    rows.push(("an API server ready, after the contention ended", format_seconds(verdict.api_ready_ms)));
+    rows.push(("the VIP serves again, after the contention ended", format_seconds(verdict.restored_ms)));
     if let Some(left) = verdict.back_off_left_ms {
-        rows.push(("the kubelets' back-off left, when the contention ended", seconds(Some(left))));
+        rows.push(("the kubelets' back-off left, when the contention ended", format_seconds(Some(left))));
     }
     rows
 }
 
-fn of_memory(verdict: &Verdict, memory: &Memory, with_defib: bool) -> Vec<(&'static str, String)> {
+fn memory_rows(verdict: &DrillVerdict, memory: &MemoryVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
     let counts = |counts: &BTreeMap<String, usize>| {
         counts.iter().map(|(name, count)| format!("{name}: {count}")).collect::<Vec<_>>().join(", ")
     };
     let mut rows = vec![
         ("OOM kills", counts(&memory.kills)),
         ("changes between Ready and NotReady", counts(&memory.ready_changes)),
-        ("the cluster is well, after the memory was raised", seconds(verdict.restored_ms)),
+        ("the cluster is well, after the memory was raised", format_seconds(verdict.restored_ms)),
     ];
     if with_defib {
         rows.extend([
-            ("the incident closed, after the memory was raised", seconds(memory.closed_ms)),
+            ("the incident closed, after the memory was raised", format_seconds(memory.closed_ms)),
             ("times that it closed before, and opened again", memory.closed_early.to_string()),
-            ("the right root, after the first kill", memory.root_ms.map_or("never".to_owned(), tenths)),
+            ("the right root, after the first kill", memory.root_ms.map_or("never".to_owned(), format_tenths)),
             ("most calls to workers in one minute", memory.worker_calls.to_string()),
             ("advice", memory.advice.clone().unwrap_or_else(|| "none".to_owned())),
         ]);
@@ -97,13 +101,14 @@ fn of_memory(verdict: &Verdict, memory: &Memory, with_defib: bool) -> Vec<(&'sta
     rows
 }
 
-fn seconds(ms: Option<u64>) -> String {
-    ms.map_or_else(|| "never".to_owned(), |ms| tenths(ms.cast_signed()))
+fn format_seconds(ms: Option<u64>) -> String {
+    ms.map_or_else(|| "never".to_owned(), |ms| format_tenths(ms.cast_signed()))
 }
 
-/// The same for a drill about the lifeline's client.
-fn through(verdict: &Verdict, client: &Client) -> String {
-    let after = |ms: Option<u64>, none: &str| ms.map_or_else(|| none.to_owned(), |ms| tenths(ms.cast_signed()));
+/// Renders the table for a drill with an API fallback client.
+fn render_fallback_table(verdict: &DrillVerdict, client: &FallbackVerdict) -> String {
+    let format_or =
+        |ms: Option<u64>, default: &str| ms.map_or_else(|| default.to_owned(), |ms| format_tenths(ms.cast_signed()));
     let mut text = format!(
         "
   the finding, after the fault                        {}
@@ -114,31 +119,31 @@ fn through(verdict: &Verdict, client: &Client) -> String {
   the VIP serves again, after its agents went on      {}
   the route reverted, after that                      {}
 ",
-        after(verdict.detected_ms, "never"),
-        after(client.routed_ms, "never"),
-        client.asked,
+        format_or(verdict.detected_ms, "never"),
+        format_or(client.routed_ms, "never"),
+        client.requests,
         client.failed,
-        after(client.last_failure_ms, "none"),
-        client.held,
+        format_or(client.last_failure_ms, "none"),
+        client.long_lived,
         client.broken,
-        after(verdict.restored_ms, "never"),
-        after(client.reverted_ms, "never"),
+        format_or(verdict.restored_ms, "never"),
+        format_or(client.reverted_ms, "never"),
     );
     for violation in &verdict.violations {
         let _ = writeln!(text, "  violation  {violation}");
     }
-    let said = if verdict.ok { "whoever went through the lifeline was served" } else { "NOT as it should be" };
-    let _ = write!(text, "\n{}: {said}", verdict.drill);
+    let conclusion = if verdict.ok { "whoever went through the lifeline was served" } else { "NOT as it should be" };
+    let _ = write!(text, "\n{}: {conclusion}", verdict.drill);
     text
 }
 
-/// The command that reads the journal of a drill that was kept, with its paths as seen from the folder `here`.
-pub(super) fn next(program: &Path, config: &Path, here: &Path) -> String {
-    let seen = |path: &Path| path.strip_prefix(here).unwrap_or(path).display().to_string();
-    format!("NEXT  {} history --config {}", seen(program), seen(config))
+/// Returns the command that reads a drill's saved journal, with paths relative to `cwd`.
+pub(super) fn history_command(binary: &Path, config: &Path, cwd: &Path) -> String {
+    let relative = |path: &Path| path.strip_prefix(cwd).unwrap_or(path).display().to_string();
+    format!("NEXT  {} history --config {}", relative(binary), relative(config))
 }
 
-fn sentence(verdict: &Verdict, with_defib: bool) -> &'static str {
+fn conclusion_text(verdict: &DrillVerdict, with_defib: bool) -> &'static str {
     match (verdict.ok, with_defib) {
         (true, true) if verdict.memory.is_some() => "defib named the cause, and its advice ended the incident",
         (true, false) if verdict.memory.is_some() => "more memory ended the outage",
@@ -149,7 +154,7 @@ fn sentence(verdict: &Verdict, with_defib: bool) -> &'static str {
     }
 }
 
-fn tenths(ms: i64) -> String {
+fn format_tenths(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
     let ms = ms.unsigned_abs();
     format!("{sign}{}.{} s", ms / 1000, ms % 1000 / 100)
@@ -158,11 +163,11 @@ fn tenths(ms: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::drill::judge::Action;
+    use crate::drill::verdict::PerformedAction;
 
     #[test]
     fn a_table_names_times_actions_and_the_verdict() {
-        let verdict = Verdict {
+        let verdict = DrillVerdict {
             drill: "back-off".into(),
             ok: true,
             root: Some("apiserver-crash-looping".into()),
@@ -170,27 +175,28 @@ mod tests {
             acted_ms: Some(-40),
             api_ready_ms: Some(6_000),
             restored_ms: None,
-            actions: vec![Action { action: "a".into(), node: "cp1".into(), outcome: "done".into() }],
-            holds: Vec::new(),
+            actions: vec![PerformedAction { action: "a".into(), node: "cp1".into(), outcome: "done".into() }],
+            blockers: Vec::new(),
             client: None,
             memory: None,
             back_off_left_ms: None,
             violations: Vec::new(),
         };
-        let text = table(&verdict, true);
+        let text = render_table(&verdict, true);
         for part in ["1.2 s", "-0.0 s", "6.0 s", "never", "a on cp1: done", "restored by defib"] {
             assert!(text.contains(part), "{part} in {text}");
         }
-        assert!(!table(&verdict, false).contains("first finding"));
+        assert!(!render_table(&verdict, false).contains("first finding"));
 
-        let verdict = Verdict { back_off_left_ms: Some(158_900), ..verdict };
+        let verdict = DrillVerdict { back_off_left_ms: Some(158_900), ..verdict };
         assert!(brief_summary(&verdict, true, None).ends_with("waited 158.9 s\nTIME SAVED  152 s"));
-        assert!(!brief_summary(&Verdict { ok: false, ..verdict }, true, None).contains("SAVED"));
+        assert!(!brief_summary(&DrillVerdict { ok: false, ..verdict }, true, None).contains("SAVED"));
     }
 
     #[test]
-    fn what_comes_next_can_be_run_where_the_reader_stands() {
-        let next = next(Path::new("/src/target/release/defib"), Path::new("target/demo/x.yaml"), Path::new("/src"));
-        assert_eq!(next, "NEXT  target/release/defib history --config target/demo/x.yaml");
+    fn history_command_uses_relative_paths() {
+        let command =
+            history_command(Path::new("/src/target/release/defib"), Path::new("target/demo/x.yaml"), Path::new("/src"));
+        assert_eq!(command, "NEXT  target/release/defib history --config target/demo/x.yaml");
     }
 }

@@ -1,68 +1,58 @@
-//! `summary.json`: what many runs of one drill came to, kept so that later runs can be added.
+//! `summary.json`: the results of repeated runs of one drill, saved so that later runs can be appended.
 //!
-//! It is written after each run and appears whole, so a part that is broken off loses no run that had ended. A file
-//! that is not understood is never written over. Left out: what a run leaves beside it (`keep`).
+//! The file is written atomically after each run, so an aborted series loses no finished run. A file that cannot be
+//! parsed is never overwritten. `keep` saves the other artifacts of a run.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::many::Many;
+use super::repeat::DrillSeries;
 
-/// Why runs cannot be added, or kept.
+/// Why the summary cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-pub enum SummaryError {
+pub enum DrillSummaryError {
     /// The file could not be read or written.
     #[error("cannot use {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// It is no summary.
+    File { path: PathBuf, source: std::io::Error },
+    /// The file is not a valid summary.
     #[error("cannot add runs: {} is damaged. It was not changed. Repair it or move it away", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        source: serde_json::Error,
-    },
-    /// It is about something else.
+    Damaged { path: PathBuf, source: serde_json::Error },
+    /// The file belongs to another drill.
     #[error("cannot add runs: {} is about the drill {drill}. Choose another folder", path.display())]
     OtherDrill {
-        /// The file.
         path: PathBuf,
-        /// What it is about.
+        /// The name of that drill.
         drill: String,
     },
 }
 
-/// The runs of this drill that a folder holds; none where it has no summary.
-pub(super) fn read(folder: &Path, drill: &str) -> Result<Option<Many>, SummaryError> {
-    let path = file(folder);
+/// Reads this drill's runs from a directory; `None` if it has no summary.
+pub(super) fn read(dir: &Path, drill: &str) -> Result<Option<DrillSeries>, DrillSummaryError> {
+    let path = summary_path(dir);
     let text = match std::fs::read(&path) {
         Ok(text) => text,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(SummaryError::File { path, source }),
+        Err(source) => return Err(DrillSummaryError::File { path, source }),
     };
-    match serde_json::from_slice::<Many>(&text) {
-        Ok(many) if many.drill == drill => Ok(Some(many)),
-        Ok(many) => Err(SummaryError::OtherDrill { path, drill: many.drill }),
-        Err(source) => Err(SummaryError::Damaged { path, source }),
+    match serde_json::from_slice::<DrillSeries>(&text) {
+        Ok(series) if series.drill == drill => Ok(Some(series)),
+        Ok(series) => Err(DrillSummaryError::OtherDrill { path, drill: series.drill }),
+        Err(source) => Err(DrillSummaryError::Damaged { path, source }),
     }
 }
 
-/// Keeps the runs in a folder, which is there.
-pub(super) fn write(folder: &Path, many: &Many) -> Result<(), SummaryError> {
-    let path = file(folder);
-    let new = path.with_extension("json.new");
-    let text = serde_json::to_vec_pretty(many).map_err(std::io::Error::from);
-    let written = text.and_then(|text| std::fs::write(&new, text)).and_then(|()| std::fs::rename(&new, &path));
-    written.map_err(|source| SummaryError::File { path, source })
+/// Writes the runs to an existing directory.
+pub(super) fn write(dir: &Path, series: &DrillSeries) -> Result<(), DrillSummaryError> {
+    let path = summary_path(dir);
+    let temp_path = path.with_extension("json.new");
+    let text = serde_json::to_vec_pretty(series).map_err(std::io::Error::from);
+    let written =
+        text.and_then(|text| std::fs::write(&temp_path, text)).and_then(|()| std::fs::rename(&temp_path, &path));
+    written.map_err(|source| DrillSummaryError::File { path, source })
 }
 
-fn file(folder: &Path) -> PathBuf {
-    folder.join("summary.json")
+fn summary_path(dir: &Path) -> PathBuf {
+    dir.join("summary.json")
 }
 
 #[cfg(test)]
@@ -70,20 +60,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_damaged_or_of_another_drill_is_not_changed() {
-        let folder = std::env::temp_dir().join(format!("defib-lab-summary-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        assert!(read(&folder, "back-off").unwrap().is_none(), "nothing was run yet");
-        let many = Many { drill: "back-off".to_owned(), passed: true, runs: Vec::new() };
-        write(&folder, &many).unwrap();
-        assert!(read(&folder, "back-off").unwrap().is_some());
-        assert!(matches!(read(&folder, "incident-a"), Err(SummaryError::OtherDrill { .. })));
+    fn damaged_or_foreign_summary_is_not_overwritten() {
+        let dir = std::env::temp_dir().join(format!("defib-lab-summary-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        assert!(read(&dir, "back-off").unwrap().is_none(), "nothing was run yet");
+        let series = DrillSeries { drill: "back-off".to_owned(), passed: true, runs: Vec::new() };
+        write(&dir, &series).unwrap();
+        assert!(read(&dir, "back-off").unwrap().is_some());
+        assert!(matches!(read(&dir, "incident-a"), Err(DrillSummaryError::OtherDrill { .. })));
 
-        let half = std::fs::read(file(&folder)).unwrap()[..20].to_vec();
-        std::fs::write(file(&folder), &half).unwrap();
-        let said = read(&folder, "back-off").unwrap_err().to_string();
-        let kept = std::fs::read(file(&folder)).unwrap();
-        std::fs::remove_dir_all(&folder).unwrap();
-        assert!(said.contains("summary.json is damaged. It was not changed") && kept == half, "{said}");
+        let half = std::fs::read(summary_path(&dir)).unwrap()[..20].to_vec();
+        std::fs::write(summary_path(&dir), &half).unwrap();
+        let error = read(&dir, "back-off").unwrap_err().to_string();
+        let contents = std::fs::read(summary_path(&dir)).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
+        assert!(error.contains("summary.json is damaged. It was not changed") && contents == half, "{error}");
     }
 }

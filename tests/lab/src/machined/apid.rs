@@ -1,8 +1,8 @@
-//! Calls for other machines, which a control plane passes on as Talos's apid does (internal/app/apid).
+//! Proxies calls to other machines from a control plane node, like Talos's apid (internal/app/apid).
 //!
-//! It calls the other machine's API with a certificate of its own, and names its caller's roles. With `node` the answer
-//! comes back as it is. With `nodes` each machine's answer carries its name, and a failure comes inside an OK reply.
-//! Messages are passed as bytes. Left out: kept connections, and machines that are not the lab's.
+//! The proxy calls the other machine's API with its own certificate and forwards its caller's roles. With `node`, the
+//! response is returned unchanged. With `nodes`, each machine's response carries its name, and a failure is embedded in
+//! an OK reply. Messages are forwarded as bytes. Does not reuse connections or reach machines outside the lab.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -28,223 +28,228 @@ use tonic::server::{NamedService, ServerStreamingService};
 use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
 
-use super::addressed::{self, is_called};
-use super::follow::Stream;
-use super::{Caller, MachinedError, certificates, roots, wire};
-use crate::layout::{Layout, Node, TALOS_PORT};
+use super::follow::GrpcMessageStream;
+use super::routing::{self, matches_node};
+use super::{CallerIdentity, MachinedError, load_certificates, load_roots, wire};
+use crate::layout::{LabLayout, LabNode, TALOS_PORT};
 use crate::pki;
 
-/// The role that may call in the name of others.
-const IMPERSONATOR: &str = "os:impersonator";
-/// The metadata with the roles of the first caller, and with the machine that passed the call on.
-const ROLE: &str = "talos-role";
-const FROM: &str = "proxyfrom";
-/// The lab's calls of the machine API that answer with a stream.
-const STREAMED: [&str; 2] = ["/machine.MachineService/Dmesg", "/machine.MachineService/Logs"];
+/// The role that may call on behalf of others.
+const IMPERSONATOR_ROLE: &str = "os:impersonator";
+/// The metadata keys for the original caller's roles and for the proxying machine.
+const ROLE_KEY: &str = "talos-role";
+const PROXY_FROM_KEY: &str = "proxyfrom";
+/// The lab's machine API methods that respond with a stream.
+const STREAMING_METHODS: [&str; 2] = ["/machine.MachineService/Dmesg", "/machine.MachineService/Logs"];
 
-/// The control plane that passed this call on, if one did. The caller then gets the roles of the first caller.
-pub(super) fn passed_on(caller: &mut Caller, metadata: &MetadataMap) -> Option<String> {
-    if !caller.roles.iter().any(|role| role == IMPERSONATOR) {
+/// Returns the control plane node that proxied this call, if any, and then gives `caller` the original caller's roles.
+pub(super) fn apply_impersonation(caller: &mut CallerIdentity, metadata: &MetadataMap) -> Option<String> {
+    if !caller.roles.iter().any(|role| role == IMPERSONATOR_ROLE) {
         return None;
     }
-    caller.roles = values(metadata, ROLE);
-    values(metadata, FROM).pop()
+    caller.roles = metadata_values(metadata, ROLE_KEY);
+    metadata_values(metadata, PROXY_FROM_KEY).pop()
 }
 
-fn values(metadata: &MetadataMap, key: &str) -> Vec<String> {
+fn metadata_values(metadata: &MetadataMap, key: &str) -> Vec<String> {
     metadata.get_all(key).iter().map(|value| value.to_str().unwrap_or_default().to_owned()).collect()
 }
 
-/// A node's way to the other machines.
+/// A node's client for proxying calls to the other machines.
 #[derive(Clone)]
-pub(super) struct Others {
-    node: Node,
+pub(super) struct ApidProxy {
+    node: LabNode,
     tls: TlsConnector,
 }
 
-impl Others {
-    pub(super) fn of(layout: &Layout, node: Node) -> Result<Self, MachinedError> {
-        let tls = |e: rustls::Error| MachinedError::Tls(e.into());
+impl ApidProxy {
+    pub(super) fn new(layout: &LabLayout, node: LabNode) -> Result<Self, MachinedError> {
+        let tls_error = |e: rustls::Error| MachinedError::Tls(e.into());
         let path = layout.key("apid");
-        let key = pki::private_key(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
+        let key = pki::load_private_key(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
         let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(tls)?
-            .with_root_certificates(roots(layout)?)
-            .with_client_auth_cert(certificates(&layout.certificate("apid"))?, key)
-            .map_err(tls)?;
+            .map_err(tls_error)?
+            .with_root_certificates(load_roots(layout)?)
+            .with_client_auth_cert(load_certificates(&layout.certificate("apid"))?, key)
+            .map_err(tls_error)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self { node, tls: TlsConnector::from(Arc::new(config)) })
     }
 
-    /// Puts it in front of one of the node's own services.
-    pub(super) fn before<S>(&self, own: S) -> Apid<S> {
-        Apid { others: self.clone(), own }
+    /// Wraps one of the node's own services with this proxy.
+    pub(super) fn wrap<S>(&self, inner: S) -> ApidService<S> {
+        ApidService { proxy: self.clone(), inner }
     }
 
-    /// Makes the call at one machine.
-    async fn ask(&self, target: &str, call: &Call) -> Result<Streaming<Vec<u8>>, Status> {
-        let failed =
-            |why: String| Status::unavailable(format!("connection error: Error while dialing {target}: {why}"));
-        let node = Node::every().find(|node| is_called(*node, target));
-        let node = node.ok_or_else(|| failed("the lab has no such machine".to_owned()))?;
-        let dial = Dial { tls: self.tls.clone(), address: (node.address(), TALOS_PORT).into() };
-        let endpoint = Endpoint::from_shared(format!("http://{}", dial.address)).map_err(|e| failed(e.to_string()))?;
-        let channel = endpoint.connect_with_connector(dial).await.map_err(|e| failed(e.to_string()))?;
+    /// Forwards the call to one machine.
+    async fn forward(&self, target: &str, call: &ProxiedCall) -> Result<Streaming<Vec<u8>>, Status> {
+        let dial_error =
+            |reason: String| Status::unavailable(format!("connection error: Error while dialing {target}: {reason}"));
+        let node = LabNode::all().find(|node| matches_node(*node, target));
+        let node = node.ok_or_else(|| dial_error("the lab has no such machine".to_owned()))?;
+        let connector = MachineConnector { tls: self.tls.clone(), address: (node.address(), TALOS_PORT).into() };
+        let endpoint =
+            Endpoint::from_shared(format!("http://{}", connector.address)).map_err(|e| dial_error(e.to_string()))?;
+        let channel = endpoint.connect_with_connector(connector).await.map_err(|e| dial_error(e.to_string()))?;
         let mut client = tonic::client::Grpc::new(channel);
-        client.ready().await.map_err(|e| failed(e.to_string()))?;
+        client.ready().await.map_err(|e| dial_error(e.to_string()))?;
         let mut request = Request::new(call.message.clone());
-        for (key, value) in call.roles.iter().map(|role| (ROLE, role.as_str())).chain([(FROM, self.node.name())]) {
+        for (key, value) in
+            call.roles.iter().map(|role| (ROLE_KEY, role.as_str())).chain([(PROXY_FROM_KEY, self.node.name())])
+        {
             request.metadata_mut().append(key, value.parse().map_err(|_| Status::internal("a role is not ASCII"))?);
         }
-        Ok(client.server_streaming(request, call.path.clone(), Raw).await?.into_inner())
+        Ok(client.server_streaming(request, call.path.clone(), RawCodec).await?.into_inner())
     }
 
-    /// The messages of one of several machines, each with its name. A failure is its last message.
-    async fn ask_one_of_several(&self, target: &str, call: &Call, send: &mpsc::Sender<Vec<u8>>) {
-        let streamed = STREAMED.contains(&call.path.path());
+    /// Forwards the call to one of several machines and tags each message with its name. A failure becomes its last
+    /// message.
+    async fn forward_tagged(&self, target: &str, call: &ProxiedCall, sender: &mpsc::Sender<Vec<u8>>) {
+        let streamed = STREAMING_METHODS.contains(&call.path.path());
         let name = wire::Metadata { hostname: target.to_owned(), ..wire::Metadata::default() };
         let name = wire::Restart { metadata: Some(name) }.encode_to_vec();
         let relay = async {
-            let mut answer = self.ask(target, call).await?;
-            while let Some(message) = answer.message().await? {
-                let named = if streamed {
+            let mut stream = self.forward(target, call).await?;
+            while let Some(message) = stream.message().await? {
+                let tagged = if streamed {
                     Some([&message[..], &name].concat())
                 } else {
-                    addressed::with_metadata(&message, target)
+                    routing::with_metadata(&message, target)
                 };
-                // A caller who is gone ends this work.
-                let _ = send.send(named.ok_or_else(|| Status::internal("unexpected message format"))?).await;
+                // If the caller has disconnected, the task is cancelled.
+                let _ = sender.send(tagged.ok_or_else(|| Status::internal("unexpected message format"))?).await;
             }
             Ok(())
         };
         if let Err(status) = relay.await {
-            // A message that is nothing but metadata can be read as any other.
-            let failure = wire::Restart { metadata: Some(addressed::failed(target, &status)) };
+            // A message with only metadata decodes as any other message type.
+            let failure = wire::Restart { metadata: Some(routing::failure_metadata(target, &status)) };
             let reply = |failure| wire::RestartResponse { messages: vec![failure] }.encode_to_vec();
-            let _ = send.send(if streamed { failure.encode_to_vec() } else { reply(failure) }).await;
+            let _ = sender.send(if streamed { failure.encode_to_vec() } else { reply(failure) }).await;
         }
     }
 
-    async fn ask_several(self, targets: Vec<String>, call: Call) -> Stream<Vec<u8>> {
-        let (send, sent) = mpsc::channel(1);
+    async fn fan_out(self, targets: Vec<String>, call: ProxiedCall) -> GrpcMessageStream<Vec<u8>> {
+        let (sender, receiver) = mpsc::channel(1);
         for target in targets {
-            let (own, call, send) = (self.clone(), call.clone(), send.clone());
+            let (proxy, call, sender) = (self.clone(), call.clone(), sender.clone());
             tokio::spawn(async move {
                 tokio::select! {
-                    () = own.ask_one_of_several(&target, &call, &send) => {}
-                    () = send.closed() => {}
+                    () = proxy.forward_tagged(&target, &call, &sender) => {}
+                    () = sender.closed() => {}
                 }
             });
         }
-        drop(send);
-        let messages = ReceiverStream::new(sent);
-        if STREAMED.contains(&call.path.path()) {
+        drop(sender);
+        let messages = ReceiverStream::new(receiver);
+        if STREAMING_METHODS.contains(&call.path.path()) {
             return Box::pin(messages.map(Ok));
         }
-        // Replies that are joined are one reply with all their messages.
+        // Concatenated replies decode as one reply with all their messages.
         Box::pin(tokio_stream::once(Ok(messages.collect::<Vec<_>>().await.concat())))
     }
 }
 
-/// What is passed on.
 #[derive(Clone)]
-struct Call {
+struct ProxiedCall {
     path: PathAndQuery,
     roles: Vec<String>,
     message: Vec<u8>,
 }
 
-/// Whom a call is passed on to.
+/// The machines that a call is proxied to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Targets {
+enum ProxyTargets {
     One(String),
     Several(Vec<String>),
 }
 
-impl Targets {
-    /// None where the node's own service answers, or refuses.
-    fn of(node: Node, path: &str, metadata: &MetadataMap) -> Option<Self> {
-        let (several, one) = (values(metadata, "nodes"), values(metadata, "node"));
-        match (several.as_slice(), one.as_slice()) {
+impl ProxyTargets {
+    /// Returns `None` if the node's own service handles or rejects the call.
+    fn from_metadata(node: LabNode, path: &str, metadata: &MetadataMap) -> Option<Self> {
+        let (nodes, single) = (metadata_values(metadata, "nodes"), metadata_values(metadata, "node"));
+        match (nodes.as_slice(), single.as_slice()) {
             _ if node.is_worker() => None,
             ([], []) | (_, [_, _, ..]) => None,
-            ([], [name]) | ([name], _) if is_called(node, name) => None,
+            ([], [name]) | ([name], _) if matches_node(node, name) => None,
             ([], [name]) => Some(Self::One(name.clone())),
             _ if path.starts_with("/cosi.") => None,
-            _ => Some(Self::Several(several)),
+            _ => Some(Self::Several(nodes)),
         }
     }
 }
 
-/// A service of a node, and in front of it the way to the others.
+/// A node's gRPC service with the proxy in front of it.
 #[derive(Clone)]
-pub(super) struct Apid<S> {
-    others: Others,
-    own: S,
+pub(super) struct ApidService<S> {
+    proxy: ApidProxy,
+    inner: S,
 }
 
-impl<S: NamedService> NamedService for Apid<S> {
+impl<S: NamedService> NamedService for ApidService<S> {
     const NAME: &'static str = S::NAME;
 }
 
-type Answering = BoxFuture<http::Response<Body>, Infallible>;
+type GrpcResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
 
-impl<S> Service<http::Request<Body>> for Apid<S>
+impl<S> Service<http::Request<Body>> for ApidService<S>
 where
-    S: Service<http::Request<Body>, Error = Infallible, Future = Answering>,
+    S: Service<http::Request<Body>, Error = Infallible, Future = GrpcResponseFuture>,
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = GrpcResponseFuture;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.own.poll_ready(cx)
+        self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Answering {
+    fn call(&mut self, request: http::Request<Body>) -> GrpcResponseFuture {
         let metadata = MetadataMap::from_headers(request.headers().clone());
-        let targets = Targets::of(self.others.node, request.uri().path(), &metadata);
+        let targets = ProxyTargets::from_metadata(self.proxy.node, request.uri().path(), &metadata);
         let Some((targets, path)) = targets.zip(request.uri().path_and_query().cloned()) else {
-            return self.own.call(request);
+            return self.inner.call(request);
         };
-        let passing = Passing { others: self.others.clone(), targets, path };
-        Box::pin(async move { Ok(tonic::server::Grpc::new(Raw).server_streaming(passing, request).await) })
+        let handler = ProxyCallHandler { proxy: self.proxy.clone(), targets, path };
+        Box::pin(async move { Ok(tonic::server::Grpc::new(RawCodec).server_streaming(handler, request).await) })
     }
 }
 
-/// One call on its way. On the wire a single reply is a stream of one message.
-struct Passing {
-    others: Others,
-    targets: Targets,
+/// Handles one proxied call. On the wire, a unary reply is a stream of one message.
+struct ProxyCallHandler {
+    proxy: ApidProxy,
+    targets: ProxyTargets,
     path: PathAndQuery,
 }
 
-impl ServerStreamingService<Vec<u8>> for Passing {
+impl ServerStreamingService<Vec<u8>> for ProxyCallHandler {
     type Response = Vec<u8>;
-    type ResponseStream = Stream<Vec<u8>>;
+    type ResponseStream = GrpcMessageStream<Vec<u8>>;
     type Future = BoxFuture<Response<Self::ResponseStream>, Status>;
 
     fn call(&mut self, request: Request<Vec<u8>>) -> Self::Future {
-        let roles = request.extensions().get::<Caller>().map(|caller| caller.roles.clone()).unwrap_or_default();
-        let call = Call { path: self.path.clone(), roles, message: request.into_inner() };
-        let (others, targets) = (self.others.clone(), self.targets.clone());
+        let roles = request.extensions().get::<CallerIdentity>().map(|caller| caller.roles.clone()).unwrap_or_default();
+        let call = ProxiedCall { path: self.path.clone(), roles, message: request.into_inner() };
+        let (proxy, targets) = (self.proxy.clone(), self.targets.clone());
         Box::pin(async move {
             Ok(Response::new(match targets {
-                Targets::One(target) => Box::pin(others.ask(&target, &call).await?) as Stream<Vec<u8>>,
-                Targets::Several(targets) => others.ask_several(targets, call).await,
+                ProxyTargets::One(target) => {
+                    Box::pin(proxy.forward(&target, &call).await?) as GrpcMessageStream<Vec<u8>>
+                }
+                ProxyTargets::Several(targets) => proxy.fan_out(targets, call).await,
             }))
         })
     }
 }
 
-/// Makes the connection to one machine.
-struct Dial {
+/// Opens the TLS connection to one machine.
+struct MachineConnector {
     tls: TlsConnector,
     address: SocketAddr,
 }
 
-impl Service<Uri> for Dial {
+impl Service<Uri> for MachineConnector {
     type Response = TokioIo<TlsStream<TcpStream>>;
     type Error = std::io::Error;
     type Future = BoxFuture<Self::Response, Self::Error>;
@@ -263,10 +268,10 @@ impl Service<Uri> for Dial {
     }
 }
 
-/// Messages as their bytes.
-struct Raw;
+/// A codec that passes messages through as bytes.
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Vec<u8>;
     type Decode = Vec<u8>;
     type Encoder = Self;
@@ -281,22 +286,22 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
-    fn encode(&mut self, message: Vec<u8>, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        to.put_slice(&message);
+    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
         Ok(())
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
-        Ok(Some(from.copy_to_bytes(from.remaining()).into()))
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining()).into()))
     }
 }
 
@@ -313,24 +318,27 @@ mod tests {
     }
 
     #[test]
-    fn only_a_control_plane_passes_on_and_only_calls_for_others() {
-        let of = |node, pairs: &[_]| Targets::of(node, STREAMED[0], &metadata(pairs));
-        assert_eq!(of(Node::Cp1, &[("node", "192.0.2.21")]), Some(Targets::One("192.0.2.21".to_owned())));
-        let both = Targets::Several(vec!["cp1".to_owned(), "worker1".to_owned()]);
-        assert_eq!(of(Node::Cp1, &[("nodes", "cp1"), ("nodes", "worker1")]), Some(both));
-        for own in [&[][..], &[("node", "cp1")], &[("nodes", "192.0.2.1")], &[("node", "cp2"), ("node", "cp3")]] {
-            assert_eq!(of(Node::Cp1, own), None, "{own:?}");
+    fn only_control_plane_proxies_and_only_for_other_nodes() {
+        let targets_for = |node, pairs: &[_]| ProxyTargets::from_metadata(node, STREAMING_METHODS[0], &metadata(pairs));
+        assert_eq!(
+            targets_for(LabNode::Cp1, &[("node", "192.0.2.21")]),
+            Some(ProxyTargets::One("192.0.2.21".to_owned()))
+        );
+        let both = ProxyTargets::Several(vec!["cp1".to_owned(), "worker1".to_owned()]);
+        assert_eq!(targets_for(LabNode::Cp1, &[("nodes", "cp1"), ("nodes", "worker1")]), Some(both));
+        for local in [&[][..], &[("node", "cp1")], &[("nodes", "192.0.2.1")], &[("node", "cp2"), ("node", "cp3")]] {
+            assert_eq!(targets_for(LabNode::Cp1, local), None, "{local:?}");
         }
-        assert_eq!(of(Node::Worker1, &[("node", "cp1")]), None);
+        assert_eq!(targets_for(LabNode::Worker1, &[("node", "cp1")]), None);
     }
 
     #[test]
-    fn only_a_control_plane_calls_in_the_name_of_others() {
-        let named = metadata(&[(ROLE, "os:admin"), (FROM, "cp2")]);
-        let mut caller = Caller { roles: vec!["os:reader".to_owned()], peer: String::new() };
-        assert_eq!((passed_on(&mut caller, &named), caller.roles.concat()), (None, "os:reader".to_owned()));
-        caller.roles = vec![IMPERSONATOR.to_owned()];
-        assert_eq!(passed_on(&mut caller, &named).as_deref(), Some("cp2"));
+    fn only_impersonator_role_may_forward_roles() {
+        let named = metadata(&[(ROLE_KEY, "os:admin"), (PROXY_FROM_KEY, "cp2")]);
+        let mut caller = CallerIdentity { roles: vec!["os:reader".to_owned()], peer: String::new() };
+        assert_eq!((apply_impersonation(&mut caller, &named), caller.roles.concat()), (None, "os:reader".to_owned()));
+        caller.roles = vec![IMPERSONATOR_ROLE.to_owned()];
+        assert_eq!(apply_impersonation(&mut caller, &named).as_deref(), Some("cp2"));
         assert_eq!(caller.roles, ["os:admin"]);
     }
 }

@@ -1,9 +1,8 @@
-//! The pods and containers of a node, as its real containerd tells them and in the words in which Talos's CRI inspector
-//! passes them on (internal/pkg/containers/cri): sandboxes that are ready, each with its containers, dead ones
-//! included.
+//! Lists a node's pods and containers from its real containerd, in the format of Talos's CRI inspector
+//! (internal/pkg/containers/cri): ready sandboxes, each with its containers, including exited ones.
 //!
-//! A pod's UID stands in the row of its sandbox alone. Nothing here has a deadline but the caller's: a containerd that
-//! stands still is waited for. Left out: network namespaces, and containers of Talos's own.
+//! Only a sandbox's row has the pod UID. There is no timeout except the caller's, so a frozen containerd is waited for.
+//! Does not report network namespaces or Talos's own containers.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -19,91 +18,94 @@ use super::wire::runtime::{
 };
 use super::wire::{ContainerDriver, ContainerInfo, health};
 
-/// Between SIGTERM and SIGKILL, as Talos has it.
-const GRACE_S: i64 = 10;
-/// So much of a container's id stands in its name.
-const ID_FRAGMENT: usize = 12;
-/// The namespace of pods.
-const PODS: &str = "k8s.io";
+/// The time between SIGTERM and SIGKILL, as in Talos.
+const GRACE_PERIOD_S: i64 = 10;
+/// The number of characters of a container's ID that appear in its name.
+const SHORT_ID_CHARS: usize = 12;
+/// The containerd namespace of Kubernetes pods.
+const CRI_NAMESPACE: &str = "k8s.io";
 
-/// What containerd says about a process when asked verbosely.
+/// The process details in containerd's verbose status.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Info {
+struct CriProcessInfo {
     pid: u32,
 }
 
-/// Whether a call is about pods; Talos says no to other places with their names.
-pub(super) fn is_about_pods(namespace: &str, driver: ContainerDriver) -> Result<bool, Status> {
+/// Returns whether a call targets pods. Rejects invalid namespaces with Talos's error messages.
+pub(super) fn targets_pods(namespace: &str, driver: ContainerDriver) -> Result<bool, Status> {
     match (namespace, driver) {
         ("", _) => Err(Status::invalid_argument("namespace can't be empty")),
-        (PODS, ContainerDriver::Cri) => Ok(true),
+        (CRI_NAMESPACE, ContainerDriver::Cri) => Ok(true),
         (_, ContainerDriver::Cri) => Err(Status::unknown("CRI inspector is supported only for K8s namespace")),
         (_, ContainerDriver::Containerd) => Ok(false),
     }
 }
 
-/// The sandboxes that are ready, each followed by its containers, in containerd's order.
-pub(super) async fn list(socket: &Path) -> Result<Vec<ContainerInfo>, Status> {
+/// Lists the ready sandboxes, each followed by its containers, in containerd's order.
+pub(super) async fn list_containers(socket: &Path) -> Result<Vec<ContainerInfo>, Status> {
     let mut client = RuntimeServiceClient::new(connect(socket).await?);
     let sandboxes = client.list_pod_sandbox(ListPodSandboxRequest {}).await?.into_inner().items;
     let containers = client.list_containers(ListContainersRequest {}).await?.into_inner().containers;
     let mut entries = Vec::new();
     for sandbox in sandboxes.into_iter().filter(|sandbox| sandbox.state() == PodSandboxState::SandboxReady) {
-        let question = PodSandboxStatusRequest { pod_sandbox_id: sandbox.id.clone(), verbose: true };
-        let info = client.pod_sandbox_status(question).await.map_err(gone)?.into_inner().info;
-        let pod = row_of_pod(&sandbox, pid(&info));
+        let request = PodSandboxStatusRequest { pod_sandbox_id: sandbox.id.clone(), verbose: true };
+        let info = client.pod_sandbox_status(request).await.map_err(not_found_to_unknown)?.into_inner().info;
+        let pod = sandbox_row(&sandbox, parse_pid(&info));
         let id = pod.id.clone();
         entries.push(pod);
         for container in containers.iter().filter(|container| container.pod_sandbox_id == sandbox.id) {
-            let question = ContainerStatusRequest { container_id: container.id.clone(), verbose: true };
-            let info = client.container_status(question).await.map_err(gone)?.into_inner().info;
-            entries.push(row(container, &id, pid(&info)));
+            let request = ContainerStatusRequest { container_id: container.id.clone(), verbose: true };
+            let info = client.container_status(request).await.map_err(not_found_to_unknown)?.into_inner().info;
+            entries.push(container_row(container, &id, parse_pid(&info)));
         }
     }
     Ok(entries)
 }
 
-/// Stops the container of this name (`namespace/pod:name[:fragment]`) with Talos's grace.
-pub(super) async fn stop(socket: &Path, name: &str) -> Result<(), Status> {
+/// Stops the container with this name (`namespace/pod:name[:short-id]`), with Talos's grace period.
+pub(super) async fn stop_container(socket: &Path, name: &str) -> Result<(), Status> {
     if !name.contains(':') {
         return Err(Status::unimplemented(
             "the lab's machined stops containers, not whole pods: name one as `talosctl containers -k` does",
         ));
     }
     let mut client = RuntimeServiceClient::new(connect(socket).await?);
-    let container_id = find(&mut client, name).await?.id;
-    client.stop_container(StopContainerRequest { container_id, timeout: GRACE_S }).await.map(drop)
+    let container_id = find_container(&mut client, name).await?.id;
+    client.stop_container(StopContainerRequest { container_id, timeout: GRACE_PERIOD_S }).await.map(drop)
 }
 
-/// The file in which the runtime keeps the log of the container of this name (`namespace/pod:name[:fragment]`), dead or
-/// not.
+/// Returns the runtime's log file of the container with this name (`namespace/pod:name[:short-id]`), even if it has
+/// exited.
 pub(super) async fn log_file(socket: &Path, name: &str) -> Result<PathBuf, Status> {
     let mut client = RuntimeServiceClient::new(connect(socket).await?);
-    let container_id = find(&mut client, name).await?.id;
-    let question = ContainerStatusRequest { container_id, verbose: false };
-    let status = client.container_status(question).await.map_err(gone)?.into_inner().status.unwrap_or_default();
+    let container_id = find_container(&mut client, name).await?.id;
+    let request = ContainerStatusRequest { container_id, verbose: false };
+    let status =
+        client.container_status(request).await.map_err(not_found_to_unknown)?.into_inner().status.unwrap_or_default();
     Ok(PathBuf::from(status.log_path))
 }
 
-/// The container of this name. Without a fragment the first of that name is meant, be it dead.
-async fn find(client: &mut RuntimeServiceClient<Channel>, name: &str) -> Result<Container, Status> {
+/// Finds the container with this name. Without a short ID, picks the first one with the name, even if it has exited.
+async fn find_container(client: &mut RuntimeServiceClient<Channel>, name: &str) -> Result<Container, Status> {
     let missing = || Status::unknown(format!("container {name:?} not found"));
     let (pod, rest) = name.split_once(':').ok_or_else(missing)?;
-    let (container, fragment) = rest.split_once(':').unwrap_or((rest, ""));
+    let (container, short_id) = rest.split_once(':').unwrap_or((rest, ""));
     let listed = client.list_containers(ListContainersRequest {}).await?.into_inner().containers;
-    let meant = |one: &Container| {
-        pod_of(one) == pod && name_of(one) == container && (fragment.is_empty() || one.id.contains(fragment))
+    let is_match = |candidate: &Container| {
+        pod_name(candidate) == pod
+            && container_name(candidate) == container
+            && (short_id.is_empty() || candidate.id.contains(short_id))
     };
-    listed.into_iter().find(meant).ok_or_else(missing)
+    listed.into_iter().find(is_match).ok_or_else(missing)
 }
 
-/// Whether containerd says that it serves.
-pub(super) async fn serves(socket: &Path) -> Result<(), Status> {
+/// Checks that containerd reports itself as serving.
+pub(super) async fn check_health(socket: &Path) -> Result<(), Status> {
     let mut client = health::health_client::HealthClient::new(connect(socket).await?);
     match client.check(health::HealthCheckRequest {}).await?.into_inner().status() {
         health::health_check_response::ServingStatus::Serving => Ok(()),
-        other => Err(Status::unknown(format!("unexpected serving status: {}", i32::from(other)))),
+        status => Err(Status::unknown(format!("unexpected serving status: {}", i32::from(status)))),
     }
 }
 
@@ -113,16 +115,16 @@ async fn connect(socket: &Path) -> Result<Channel, Status> {
     endpoint.connect().await.map_err(|e| Status::unavailable(format!("containerd does not answer: {e}")))
 }
 
-/// What was removed between the list and this question fails the whole call, as with Talos.
-fn gone(status: Status) -> Status {
+/// An item that was removed after the list call fails the whole call, as in Talos.
+fn not_found_to_unknown(status: Status) -> Status {
     if status.code() == Code::NotFound { Status::unknown(status.message()) } else { status }
 }
 
-fn row_of_pod(sandbox: &PodSandbox, pid: u32) -> ContainerInfo {
+fn sandbox_row(sandbox: &PodSandbox, pid: u32) -> ContainerInfo {
     let metadata = sandbox.metadata.clone().unwrap_or_default();
     let pod = format!("{}/{}", metadata.namespace, metadata.name);
     ContainerInfo {
-        namespace: PODS.to_owned(),
+        namespace: CRI_NAMESPACE.to_owned(),
         id: pod.clone(),
         pid,
         status: sandbox.state().as_str_name().to_owned(),
@@ -134,11 +136,11 @@ fn row_of_pod(sandbox: &PodSandbox, pid: u32) -> ContainerInfo {
     }
 }
 
-fn row(container: &Container, pod: &str, pid: u32) -> ContainerInfo {
-    let name = name_of(container).to_owned();
-    let short = container.id.get(..ID_FRAGMENT).unwrap_or(&container.id);
+fn container_row(container: &Container, pod: &str, pid: u32) -> ContainerInfo {
+    let name = container_name(container).to_owned();
+    let short = container.id.get(..SHORT_ID_CHARS).unwrap_or(&container.id);
     ContainerInfo {
-        namespace: PODS.to_owned(),
+        namespace: CRI_NAMESPACE.to_owned(),
         id: format!("{pod}:{name}:{short}"),
         image: container.image.clone().unwrap_or_default().image,
         pid,
@@ -150,18 +152,18 @@ fn row(container: &Container, pod: &str, pid: u32) -> ContainerInfo {
     }
 }
 
-fn name_of(container: &Container) -> &str {
+fn container_name(container: &Container) -> &str {
     container.metadata.as_ref().map_or("", |metadata| &metadata.name)
 }
 
-fn pod_of(container: &Container) -> String {
+fn pod_name(container: &Container) -> String {
     let label = |name: &str| container.labels.get(name).map_or("", String::as_str);
     format!("{}/{}", label("io.kubernetes.pod.namespace"), label("io.kubernetes.pod.name"))
 }
 
-fn pid(info: &HashMap<String, String>) -> u32 {
+fn parse_pid(info: &HashMap<String, String>) -> u32 {
     let text = info.get("info").map_or("{}", String::as_str);
-    serde_json::from_str::<Info>(text).unwrap_or_default().pid
+    serde_json::from_str::<CriProcessInfo>(text).unwrap_or_default().pid
 }
 
 #[cfg(test)]
@@ -170,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_uid_stands_in_the_row_of_the_sandbox_alone() {
+    fn only_sandbox_row_has_pod_uid() {
         let metadata = PodSandboxMetadata {
             name: "kube-apiserver-cp1".to_owned(),
             uid: "8f".to_owned(),
@@ -178,7 +180,7 @@ mod tests {
             attempt: 0,
         };
         let sandbox = PodSandbox { id: "ab".to_owned(), metadata: Some(metadata), state: 0 };
-        let pod = row_of_pod(&sandbox, 7);
+        let pod = sandbox_row(&sandbox, 7);
         assert_eq!((pod.id.as_str(), pod.name.as_str()), (pod.pod_id.as_str(), "kube-system/kube-apiserver-cp1"));
         assert_eq!((pod.uid.as_str(), pod.status.as_str(), pod.pid), ("8f", "SANDBOX_READY", 7));
 
@@ -189,7 +191,7 @@ mod tests {
             state: ContainerState::ContainerExited.into(),
             ..Container::default()
         };
-        let row = row(&container, &pod.id, 0);
+        let row = container_row(&container, &pod.id, 0);
         assert_eq!(row.id, "kube-system/kube-apiserver-cp1:kube-apiserver:0123456789ab");
         assert_eq!(
             (row.uid.as_str(), row.name.as_str(), row.status.as_str()),
@@ -198,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn other_places_are_refused_in_taloss_words() {
-        let said = |namespace, driver| is_about_pods(namespace, driver).map_err(|e| (e.code(), e.message().to_owned()));
-        assert_eq!(said(PODS, ContainerDriver::Cri), Ok(true));
-        assert_eq!(said("system", ContainerDriver::Containerd), Ok(false));
+    fn rejects_other_namespaces_with_talos_messages() {
+        let check = |namespace, driver| targets_pods(namespace, driver).map_err(|e| (e.code(), e.message().to_owned()));
+        assert_eq!(check(CRI_NAMESPACE, ContainerDriver::Cri), Ok(true));
+        assert_eq!(check("system", ContainerDriver::Containerd), Ok(false));
         let empty = (Code::InvalidArgument, "namespace can't be empty".to_owned());
-        assert_eq!(said("", ContainerDriver::Cri), Err(empty));
-        let other = (Code::Unknown, "CRI inspector is supported only for K8s namespace".to_owned());
-        assert_eq!(said("system", ContainerDriver::Cri), Err(other));
+        assert_eq!(check("", ContainerDriver::Cri), Err(empty));
+        let unsupported = (Code::Unknown, "CRI inspector is supported only for K8s namespace".to_owned());
+        assert_eq!(check("system", ContainerDriver::Cri), Err(unsupported));
     }
 }

@@ -1,7 +1,9 @@
-//! The node's own etcd, asked over its JSON gateway: the same answers as over gRPC, by the HTTPS client that is here.
+//! A client for the node's etcd, over its JSON gateway, which gives the same responses as gRPC and works with the lab's
+//! HTTPS client.
 //!
-//! As patient as Talos's client of etcd: it waits for an etcd that takes no connection or says nothing, for as long as
-//! the caller waits, and asks again where etcd says that it cannot serve. So a dead etcd is silent here, never refused.
+//! It retries like Talos's etcd client: it waits for an etcd that accepts no connection or does not respond for as long
+//! as the caller waits, and retries when etcd reports that it is unavailable. So a dead etcd shows as a timeout, never
+//! as a refused connection.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,36 +14,36 @@ use serde::de::DeserializeOwned;
 use tonic::Status;
 
 use super::wire::{EtcdMember, EtcdMemberAlarm, EtcdMemberStatus, etcd_member_alarm};
-use crate::https::{HttpsClient, HttpsError};
-use crate::layout::{ETCD_PORT, Layout, Node};
+use crate::https::{LabHttpsClient, LabHttpsError};
+use crate::layout::{ETCD_PORT, LabLayout, LabNode};
 
-/// For an answer about who is a member.
-const DEADLINE: Duration = Duration::from_secs(5);
-/// For one try of a patient question: longer than etcd itself takes to give up on a quorum, 7 s.
-const TRY_FOR: Duration = Duration::from_secs(10);
-/// Between two tries where nobody takes the connection.
-const DIAL_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Talos's client asks again 100 times, 25 ms apart, where etcd says that it cannot serve. The same time, in fewer
-/// tries.
-const TRIES: u32 = 10;
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// Timeout for a membership request.
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for one attempt of a retried request: longer than the 7 s after which etcd gives up on a quorum.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay between attempts while etcd accepts no connection.
+const REDIAL_DELAY: Duration = Duration::from_millis(100);
+/// Talos's client retries 100 times, 25 ms apart, when etcd is unavailable. This covers the same time with fewer
+/// retries.
+const RETRIES_MAX: u32 = 10;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// gRPC's number for `Unavailable`.
 const UNAVAILABLE: i32 = 14;
-/// What etcd says to a caller who wants a leader.
+/// etcd's error for a request that requires a leader when there is none.
 const NO_LEADER: &str = "etcdserver: no leader";
 
-/// One etcd.
+/// Client for the JSON gateway of one etcd member.
 #[derive(Clone)]
-pub(crate) struct Etcd {
-    client: HttpsClient,
+pub(crate) struct EtcdGatewayClient {
+    client: LabHttpsClient,
     address: SocketAddr,
 }
 
 #[derive(Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[derive(Default)]
-struct StatusAnswer {
-    header: Header,
+struct GatewayStatusResponse {
+    header: GatewayResponseHeader,
     version: String,
     db_size: String,
     db_size_in_use: String,
@@ -56,19 +58,19 @@ struct StatusAnswer {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Header {
+struct GatewayResponseHeader {
     member_id: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct MembersAnswer {
-    members: Vec<MemberAnswer>,
+struct GatewayMemberList {
+    members: Vec<GatewayMember>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct MemberAnswer {
+struct GatewayMember {
     #[serde(rename = "ID")]
     id: String,
     name: String,
@@ -82,154 +84,165 @@ struct MemberAnswer {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct AlarmsAnswer {
-    alarms: Vec<AlarmAnswer>,
+struct GatewayAlarmList {
+    alarms: Vec<GatewayAlarm>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct AlarmAnswer {
+struct GatewayAlarm {
     #[serde(rename = "memberID")]
     member_id: String,
     alarm: String,
 }
 
-/// How the gateway tells a failure.
+/// The body of a gateway error response.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Refusal {
+struct GatewayErrorBody {
     code: i32,
     message: String,
 }
 
-/// Why one try brought no answer.
-enum Missed {
-    /// Nobody took the connection, or nobody spoke.
-    Silent,
-    /// etcd said no.
-    Refused(Refusal),
+/// Why one attempt failed.
+enum GatewayAttemptError {
+    /// etcd did not accept the connection, or did not respond.
+    Unresponsive,
+    /// etcd returned an error.
+    Refused(GatewayErrorBody),
 }
 
-impl Etcd {
-    /// The etcd of this node, asked with the machineds' certificate.
-    pub(crate) fn of(layout: &Layout, node: Node) -> Result<Etcd, HttpsError> {
+impl EtcdGatewayClient {
+    /// Creates a client for this node's etcd, with the machined certificate.
+    pub(crate) fn new(layout: &LabLayout, node: LabNode) -> Result<EtcdGatewayClient, LabHttpsError> {
         let name = "machined-etcd";
-        let client = HttpsClient::new(&layout.certificate("etcd-ca"), &layout.certificate(name), &layout.key(name))?;
-        Ok(Etcd { client, address: (node.address(), ETCD_PORT).into() })
+        let client = LabHttpsClient::new(&layout.certificate("etcd-ca"), &layout.certificate(name), &layout.key(name))?;
+        Ok(EtcdGatewayClient { client, address: (node.address(), ETCD_PORT).into() })
     }
 
-    /// The etcd of another node, asked with the same.
-    pub(crate) fn beside(&self, node: Node) -> Etcd {
-        Etcd { client: self.client.clone(), address: (node.address(), ETCD_PORT).into() }
+    /// Returns a client for another node's etcd, with the same certificate.
+    pub(crate) fn for_node(&self, node: LabNode) -> EtcdGatewayClient {
+        EtcdGatewayClient { client: self.client.clone(), address: (node.address(), ETCD_PORT).into() }
     }
 
-    /// One exchange about who is a member; a change of membership waits for a quorum.
-    pub(crate) async fn membership<T: DeserializeOwned>(&self, what: &str, body: &str) -> Result<T, Status> {
-        self.ask(&format!("/v3/cluster/member/{what}"), body, DEADLINE).await
+    /// Sends one membership request. A membership change waits for a quorum.
+    pub(crate) async fn membership_request<T: DeserializeOwned>(
+        &self,
+        operation: &str,
+        body: &str,
+    ) -> Result<T, Status> {
+        self.post(&format!("/v3/cluster/member/{operation}"), body, MEMBERSHIP_TIMEOUT).await
     }
 
-    /// The member's own status; needs no leader.
+    /// Returns the member's own status. Needs no leader.
     pub(super) async fn status(&self) -> Result<EtcdMemberStatus, Status> {
-        let answer: StatusAnswer = self.patiently("/v3/maintenance/status", "{}").await?;
+        let response: GatewayStatusResponse = self.post_with_retries("/v3/maintenance/status", "{}").await?;
         Ok(EtcdMemberStatus {
-            protocol_version: answer.version,
-            db_size: number(&answer.db_size),
-            db_size_in_use: number(&answer.db_size_in_use),
-            leader: number(&answer.leader),
-            raft_index: number(&answer.raft_index),
-            raft_term: number(&answer.raft_term),
-            raft_applied_index: number(&answer.raft_applied_index),
-            errors: answer.errors,
-            is_learner: answer.is_learner,
-            member_id: number(&answer.header.member_id),
-            storage_version: answer.storage_version,
+            protocol_version: response.version,
+            db_size: parse_number(&response.db_size),
+            db_size_in_use: parse_number(&response.db_size_in_use),
+            leader: parse_number(&response.leader),
+            raft_index: parse_number(&response.raft_index),
+            raft_term: parse_number(&response.raft_term),
+            raft_applied_index: parse_number(&response.raft_applied_index),
+            errors: response.errors,
+            is_learner: response.is_learner,
+            member_id: parse_number(&response.header.member_id),
+            storage_version: response.storage_version,
         })
     }
 
-    /// The members, by a linearizable question to this member: answered, it has a leader that a quorum follows.
+    /// Lists the members with a linearizable read, so a response proves that this member has a leader with a quorum.
     pub(super) async fn members(&self) -> Result<Vec<EtcdMember>, Status> {
-        // Talos asks for a leader: etcd looks whether it has one before it does anything else.
+        // Talos requires a leader, so etcd checks for one before it does anything else.
         let mut tries = 0;
         while self.status().await?.leader == 0 {
             tries += 1;
-            if tries > TRIES {
+            if tries > RETRIES_MAX {
                 return Err(Status::unknown(NO_LEADER));
             }
-            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        let answer: MembersAnswer = self.patiently("/v3/cluster/member/list", r#"{"linearizable":true}"#).await?;
-        let member = |member: MemberAnswer| EtcdMember {
-            id: number(&member.id),
+        let response: GatewayMemberList =
+            self.post_with_retries("/v3/cluster/member/list", r#"{"linearizable":true}"#).await?;
+        let member = |member: GatewayMember| EtcdMember {
+            id: parse_number(&member.id),
             hostname: member.name,
             peer_urls: member.peer_urls,
             client_urls: member.client_urls,
             is_learner: member.is_learner,
         };
-        Ok(answer.members.into_iter().map(member).collect())
+        Ok(response.members.into_iter().map(member).collect())
     }
 
-    /// The alarms that are raised; needs a quorum.
+    /// Lists the active alarms. Needs a quorum.
     pub(super) async fn alarms(&self) -> Result<Vec<EtcdMemberAlarm>, Status> {
-        let answer: AlarmsAnswer = self.patiently("/v3/maintenance/alarm", r#"{"action":"GET"}"#).await?;
-        let alarm = |alarm: AlarmAnswer| EtcdMemberAlarm {
-            member_id: number(&alarm.member_id),
+        let response: GatewayAlarmList = self.post_with_retries("/v3/maintenance/alarm", r#"{"action":"GET"}"#).await?;
+        let alarm = |alarm: GatewayAlarm| EtcdMemberAlarm {
+            member_id: parse_number(&alarm.member_id),
             alarm: etcd_member_alarm::AlarmType::from_str_name(&alarm.alarm).unwrap_or_default().into(),
         };
-        Ok(answer.alarms.into_iter().map(alarm).collect())
+        Ok(response.alarms.into_iter().map(alarm).collect())
     }
 
-    /// Talos's health of etcd: one linearizable read.
-    pub(super) async fn read(&self) -> Result<(), Status> {
+    /// Runs Talos's etcd health check: one linearizable read.
+    pub(super) async fn check_health(&self) -> Result<(), Status> {
         // The key is `health`.
-        self.patiently::<serde_json::Value>("/v3/kv/range", r#"{"key":"aGVhbHRo"}"#).await.map(drop)
+        self.post_with_retries::<serde_json::Value>("/v3/kv/range", r#"{"key":"aGVhbHRo"}"#).await.map(drop)
     }
 
-    /// Asks until there is an answer, as Talos's client does; whoever has waited long enough drops the question.
-    async fn patiently<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<T, Status> {
-        let mut refused = 0;
+    /// Retries until there is a response, as Talos's client does. Callers time out by dropping the future.
+    async fn post_with_retries<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<T, Status> {
+        let mut refusals = 0;
         loop {
-            match self.once(path, body).await? {
-                Ok(answer) => return Ok(answer),
-                Err(Missed::Silent) => tokio::time::sleep(DIAL_AGAIN_AFTER).await,
-                Err(Missed::Refused(refusal)) => {
-                    refused += 1;
-                    if refusal.code != UNAVAILABLE || refused > TRIES {
+            match self.try_post(path, body).await? {
+                Ok(response) => return Ok(response),
+                Err(GatewayAttemptError::Unresponsive) => tokio::time::sleep(REDIAL_DELAY).await,
+                Err(GatewayAttemptError::Refused(refusal)) => {
+                    refusals += 1;
+                    if refusal.code != UNAVAILABLE || refusals > RETRIES_MAX {
                         return Err(Status::unknown(refusal.message));
                     }
-                    tokio::time::sleep(ASK_AGAIN_AFTER).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    /// One try; an error is an answer that is not understood.
-    async fn once<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<Result<T, Missed>, Status> {
-        let question = (Method::POST, path, body.as_bytes().to_vec());
-        let Ok(answer) = self.client.ask(self.address, question, TRY_FOR).await else {
-            return Ok(Err(Missed::Silent));
+    /// Makes one attempt. The outer error is a response that cannot be parsed.
+    async fn try_post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &str,
+    ) -> Result<Result<T, GatewayAttemptError>, Status> {
+        let request = (Method::POST, path, body.as_bytes().to_vec());
+        let Ok(response) = self.client.send(self.address, request, ATTEMPT_TIMEOUT).await else {
+            return Ok(Err(GatewayAttemptError::Unresponsive));
         };
-        let odd = |e: serde_json::Error| Status::internal(format!("etcd's answer is not understood: {e}"));
-        if answer.status == 200 {
-            serde_json::from_slice(&answer.body).map(Ok).map_err(odd)
+        let decode_error = |e: serde_json::Error| Status::internal(format!("etcd's answer is not understood: {e}"));
+        if response.status == 200 {
+            serde_json::from_slice(&response.body).map(Ok).map_err(decode_error)
         } else {
-            serde_json::from_slice(&answer.body).map(|refusal| Err(Missed::Refused(refusal))).map_err(odd)
+            serde_json::from_slice(&response.body)
+                .map(|refusal| Err(GatewayAttemptError::Refused(refusal)))
+                .map_err(decode_error)
         }
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str, body: &str, deadline: Duration) -> Result<T, Status> {
-        let question = (Method::POST, path, body.as_bytes().to_vec());
-        let answer = self.client.ask(self.address, question, deadline).await;
-        let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
-        if answer.status != 200 {
-            return Err(Status::unavailable(String::from_utf8_lossy(&answer.body).trim().to_owned()));
+    async fn post<T: DeserializeOwned>(&self, path: &str, body: &str, timeout: Duration) -> Result<T, Status> {
+        let request = (Method::POST, path, body.as_bytes().to_vec());
+        let response = self.client.send(self.address, request, timeout).await;
+        let response = response.map_err(|e| Status::unavailable(e.to_string()))?;
+        if response.status != 200 {
+            return Err(Status::unavailable(String::from_utf8_lossy(&response.body).trim().to_owned()));
         }
-        serde_json::from_slice(&answer.body)
+        serde_json::from_slice(&response.body)
             .map_err(|e| Status::internal(format!("etcd's answer is not understood: {e}")))
     }
 }
 
-/// The gateway writes 64-bit numbers as text and leaves zeros out.
-fn number<T: std::str::FromStr + Default>(text: &str) -> T {
+/// Parses a 64-bit number, which the gateway writes as a string and omits if it is zero.
+fn parse_number<T: std::str::FromStr + Default>(text: &str) -> T {
     text.parse().unwrap_or_default()
 }
 
@@ -238,22 +251,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_read_as_the_gateway_writes_it() {
+    fn parses_gateway_errors_and_alarms() {
         let text = r#"{"error":"etcdserver: request timed out","code":14,"message":"etcdserver: request timed out"}"#;
-        let refusal: Refusal = serde_json::from_str(text).unwrap();
+        let refusal: GatewayErrorBody = serde_json::from_str(text).unwrap();
         assert_eq!((refusal.code, refusal.message.as_str()), (UNAVAILABLE, "etcdserver: request timed out"));
         let text = r#"{"header":{},"alarms":[{"memberID":"17","alarm":"NOSPACE"}]}"#;
-        let alarms: AlarmsAnswer = serde_json::from_str(text).unwrap();
+        let alarms: GatewayAlarmList = serde_json::from_str(text).unwrap();
         assert_eq!((alarms.alarms[0].member_id.as_str(), alarms.alarms[0].alarm.as_str()), ("17", "NOSPACE"));
     }
 
     #[test]
-    fn what_the_gateway_leaves_out_is_zero() {
+    fn omitted_numbers_are_zero() {
         let text =
             r#"{"header":{"member_id":"17"},"version":"3.6.16","dbSize":"20480","leader":"18446744073709551615"}"#;
-        let answer: StatusAnswer = serde_json::from_str(text).unwrap();
-        assert_eq!(number::<u64>(&answer.header.member_id), 17);
-        assert_eq!(number::<u64>(&answer.leader), u64::MAX);
-        assert_eq!(number::<i64>(&answer.db_size_in_use), 0);
+        let response: GatewayStatusResponse = serde_json::from_str(text).unwrap();
+        assert_eq!(parse_number::<u64>(&response.header.member_id), 17);
+        assert_eq!(parse_number::<u64>(&response.leader), u64::MAX);
+        assert_eq!(parse_number::<i64>(&response.db_size_in_use), 0);
     }
 }

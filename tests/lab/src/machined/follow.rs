@@ -1,4 +1,4 @@
-//! Streams that the server never ends: watches and followed logs. Talos is told of each change; the lab looks for it.
+//! Streams that the server never ends: watches and followed logs. Talos is notified of each change, but the lab polls.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -7,25 +7,27 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// Between two looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The messages of one call.
-pub(super) type Stream<T> = Pin<Box<dyn tokio_stream::Stream<Item = Result<T, Status>> + Send>>;
+/// The response messages of one streaming call.
+pub(super) type GrpcMessageStream<T> = Pin<Box<dyn tokio_stream::Stream<Item = Result<T, Status>> + Send>>;
 
-/// Sends `first`, and then what each look finds, until the caller goes away.
-pub(super) fn follow<T: Send + 'static>(first: Vec<T>, mut look: impl FnMut() -> Vec<T> + Send + 'static) -> Stream<T> {
-    let (send, sent) = mpsc::channel(1);
+/// Sends `initial`, and then what each call of `poll` returns, until the client disconnects.
+pub(super) fn polling_stream<T: Send + 'static>(
+    initial: Vec<T>,
+    mut poll: impl FnMut() -> Vec<T> + Send + 'static,
+) -> GrpcMessageStream<T> {
+    let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
-        let mut news = first;
-        while !send.is_closed() {
-            for message in news {
-                // If the caller is gone, the loop ends.
-                let _ = send.send(Ok(message)).await;
+        let mut batch = initial;
+        while !sender.is_closed() {
+            for message in batch {
+                // The loop ends if the client has disconnected.
+                let _ = sender.send(Ok(message)).await;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
-            news = look();
+            tokio::time::sleep(POLL_INTERVAL).await;
+            batch = poll();
         }
     });
-    Box::pin(ReceiverStream::new(sent))
+    Box::pin(ReceiverStream::new(receiver))
 }

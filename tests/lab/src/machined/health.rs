@@ -1,7 +1,6 @@
-//! How machined judges whether a service is healthy: the same questions, at the same pace, with the same patience as
-//! Talos.
+//! machined's service health checks, with the same requests, intervals and timeouts as in Talos.
 //!
-//! Half a second for most of them: a starved machine's services are called unhealthy long before they are.
+//! Most timeouts are half a second, so a starved machine's services are reported unhealthy long before they really are.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,29 +10,29 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::cri;
-use super::etcd::Etcd;
+use super::etcd::EtcdGatewayClient;
 
-/// A question whose good answer means health.
+/// The health check of a service.
 #[derive(Clone)]
-pub(super) enum Health {
-    /// A linearizable read of etcd: so it falls with the quorum.
-    Etcd(Etcd),
-    /// The word of containerd's own health service, on its socket.
+pub(super) enum ServiceHealthCheck {
+    /// A linearizable read of etcd, which fails without quorum.
+    Etcd(EtcdGatewayClient),
+    /// containerd's own health service, on its socket.
     Cri(PathBuf),
     /// `/healthz` of the kubelet.
     Kubelet(SocketAddr),
 }
 
-/// When a service is asked.
+/// The timing of a health check.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
-    pub(super) first_after: Duration,
-    pub(super) every: Duration,
-    /// For one answer. One that is late is a failure, and no second is waited for.
-    within: Duration,
+pub(super) struct HealthCheckSchedule {
+    pub(super) initial_delay: Duration,
+    pub(super) period: Duration,
+    /// A late response is a failure, without a retry.
+    timeout: Duration,
 }
 
-impl std::fmt::Debug for Health {
+impl std::fmt::Debug for ServiceHealthCheck {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Etcd(_) => "etcd",
@@ -43,32 +42,32 @@ impl std::fmt::Debug for Health {
     }
 }
 
-impl Health {
-    pub(super) fn pace(&self) -> Pace {
-        let pace = |first_ms, every_ms, within_ms| Pace {
-            first_after: Duration::from_millis(first_ms),
-            every: Duration::from_millis(every_ms),
-            within: Duration::from_millis(within_ms),
+impl ServiceHealthCheck {
+    pub(super) fn schedule(&self) -> HealthCheckSchedule {
+        let schedule = |initial_ms, period_ms, timeout_ms| HealthCheckSchedule {
+            initial_delay: Duration::from_millis(initial_ms),
+            period: Duration::from_millis(period_ms),
+            timeout: Duration::from_millis(timeout_ms),
         };
         match self {
-            Self::Etcd(_) => pace(5_000, 20_000, 15_000),
-            Self::Cri(_) => pace(1_000, 5_000, 500),
-            Self::Kubelet(_) => pace(2_000, 5_000, 500),
+            Self::Etcd(_) => schedule(5_000, 20_000, 15_000),
+            Self::Cri(_) => schedule(1_000, 5_000, 500),
+            Self::Kubelet(_) => schedule(2_000, 5_000, 500),
         }
     }
 
-    /// Asks once; the error says what is wrong.
-    pub(super) async fn ask(&self) -> Result<(), String> {
-        tokio::time::timeout(self.pace().within, self.answer())
+    /// Runs the check once. The error describes the failure.
+    pub(super) async fn check(&self) -> Result<(), String> {
+        tokio::time::timeout(self.schedule().timeout, self.check_without_timeout())
             .await
             .unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
     }
 
-    async fn answer(&self) -> Result<(), String> {
+    async fn check_without_timeout(&self) -> Result<(), String> {
         match self {
-            Self::Etcd(etcd) => etcd.read().await.map_err(|e| e.message().to_owned()),
-            Self::Cri(socket) => cri::serves(socket).await.map_err(|e| e.message().to_owned()),
-            Self::Kubelet(address) => match healthz(*address).await {
+            Self::Etcd(etcd) => etcd.check_health().await.map_err(|e| e.message().to_owned()),
+            Self::Cri(socket) => cri::check_health(socket).await.map_err(|e| e.message().to_owned()),
+            Self::Kubelet(address) => match get_healthz(*address).await {
                 Ok(status) if status.starts_with("200") => Ok(()),
                 Ok(status) => Err(format!("expected HTTP status OK, got {status}")),
                 Err(e) => Err(format!("Get \"http://{address}/healthz\": {e}")),
@@ -77,14 +76,14 @@ impl Health {
     }
 }
 
-/// The status that it answers with, such as `200 OK`.
-async fn healthz(address: SocketAddr) -> std::io::Result<String> {
+/// Requests `/healthz` and returns the HTTP status, such as `200 OK`.
+async fn get_healthz(address: SocketAddr) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"GET /healthz HTTP/1.0\r\nHost: localhost\r\n\r\n").await?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The status line is enough.
-    stream.take(64).read_to_end(&mut answer).await?;
-    let answer = String::from_utf8_lossy(&answer);
-    let line = answer.lines().next().unwrap_or_default();
+    stream.take(64).read_to_end(&mut response).await?;
+    let response = String::from_utf8_lossy(&response);
+    let line = response.lines().next().unwrap_or_default();
     Ok(line.split_once(' ').map_or("no answer", |(_, status)| status).to_owned())
 }

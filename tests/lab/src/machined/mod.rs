@@ -1,22 +1,21 @@
-//! The simulated machined of a node: Talos's init, as far as defib meets it.
+//! A node's simulated machined: the parts of Talos's init that defib uses.
 //!
-//! It keeps etcd, containerd and the kubelet running ([`supervise`]) and answers Talos's machine API on port 50000
-//! ([`server`]) over mutual TLS. It lives in the node's namespace and cgroup, so what freezes the node freezes it too.
-//! As on Talos, a client without a certificate may connect and fails at its first call. Left out: everything of Talos
-//! that defib does not use yet.
+//! It keeps etcd, containerd and the kubelet running ([`supervise`]) and serves Talos's machine API on port 50000
+//! ([`server`]) over mutual TLS. It runs in the node's namespace and cgroup, so freezing the node freezes it too. As on
+//! Talos, a client without a certificate may connect and fails at its first call.
 
-mod addressed;
 mod apid;
 mod calls;
 mod cri;
 pub(crate) mod etcd;
-mod figures;
 mod follow;
 mod health;
 pub(crate) mod kmsg;
 mod logs;
+mod machine_stats;
 mod resources;
 mod roles;
+mod routing;
 mod server;
 mod services;
 mod supervise;
@@ -40,20 +39,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
 pub use calls::CallRecord;
-pub(crate) use calls::read as read_calls;
+pub(crate) use calls::read_call_log as read_calls;
 
-use crate::https::HttpsError;
+use crate::https::LabHttpsError;
 use crate::join;
-use crate::layout::{Layout, Node, Part, TALOS_PORT};
+use crate::layout::{LabComponent, LabLayout, LabNode, TALOS_PORT};
 use crate::node;
 use crate::pki;
-use crate::system::cgroup::{CgroupError, Cgroups};
-use figures::Figures;
-use health::Health;
-use resources::Resources;
-use server::Machined;
-use services::Services;
-use supervise::{Plan, Runner, Service};
+use crate::system::cgroup::{CgroupError, CgroupHierarchies};
+use health::ServiceHealthCheck;
+use machine_stats::NodeStatsReader;
+use resources::CosiResourceStore;
+use server::MachinedServer;
+use services::NodeServices;
+use supervise::{ServiceDefinition, ServiceRunner, SupervisedService};
 use wire::machine_service_server::MachineServiceServer;
 use wire::state::state_server::StateServer;
 use wire::time::time_service_server::TimeServiceServer;
@@ -84,158 +83,158 @@ mod wire {
     }
 }
 
-/// For a TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Connections that wait to be served; more wait in the kernel's queue.
-const CONNECTIONS_WAITING: usize = 64;
+/// Timeout for a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of accepted connections that may wait to be served. More wait in the kernel's backlog.
+const CONNECTION_QUEUE_LEN: usize = 64;
 
-/// Why a machined does not serve.
+/// Why the simulated machined cannot serve.
 #[derive(Debug, thiserror::Error)]
 pub enum MachinedError {
     /// A certificate, key or log could not be used.
     #[error("cannot use {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The reason.
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// The certificates do not make a server.
+    File { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
+    /// The certificates are not usable for a TLS server.
     #[error("cannot set up TLS")]
     Tls(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The certificates do not make a client of etcd.
+    /// The certificates are not usable for the etcd client.
     #[error("cannot set up the client of etcd")]
-    Etcd(#[source] HttpsError),
+    Etcd(#[source] LabHttpsError),
     /// The machine's cgroups cannot be read.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// The port is not to be had, or no event loop.
+    /// The port is unavailable, or the event loop cannot be started.
     #[error("cannot listen on port {TALOS_PORT} of {node}")]
-    Listen {
-        /// The node.
-        node: Node,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The server broke off.
+    Listen { node: LabNode, source: std::io::Error },
+    /// The server failed.
     #[error("the server ended")]
     Serve(#[source] tonic::transport::Error),
 }
 
-/// Who is at the other end of a connection.
+/// The client at the other end of a connection.
 #[derive(Clone, Debug, Default)]
-struct Caller {
+struct CallerIdentity {
     roles: Vec<String>,
     peer: String,
 }
 
-/// Boots a node and serves its API until the process is killed. To be called in the node's namespace and cgroup;
-/// `program` is this program, by which the parts are started in cgroups of their own.
-pub fn run(node: Node, program: &Path) -> Result<(), MachinedError> {
-    let listen = |source| MachinedError::Listen { node, source };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(listen)?;
+/// Boots a node and serves its API until the process is killed. Must be called in the node's namespace and cgroup.
+/// `binary` is the path of this executable, which starts the components in their own cgroups.
+pub fn run(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
+    let listen_error = |source| MachinedError::Listen { node, source };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(listen_error)?;
     runtime.block_on(async {
-        let layout = Layout::default();
-        let listener = TcpListener::bind((node.address(), TALOS_PORT)).await.map_err(listen)?;
-        let acceptor = acceptor(&layout, node)?;
-        let others = apid::Others::of(&layout, node)?;
-        let etcd = etcd::Etcd::of(&layout, node).map_err(MachinedError::Etcd)?;
+        let layout = LabLayout::default();
+        let listener = TcpListener::bind((node.address(), TALOS_PORT)).await.map_err(listen_error)?;
+        let acceptor = tls_acceptor(&layout, node)?;
+        let proxy = apid::ApidProxy::new(&layout, node)?;
+        let etcd = etcd::EtcdGatewayClient::new(&layout, node).map_err(MachinedError::Etcd)?;
         let path = layout.call_log(node);
         let calls = calls::CallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
-        let services = Services::boot(parts(&layout, node, program, &etcd));
-        let figures = Figures::new(&layout, node, Cgroups::of_this_machine()?);
-        let resources = Resources::new(node, Arc::clone(&services), etcd.clone());
-        let machined = Machined { node, layout, services, etcd, calls: Arc::new(calls), figures, resources };
-        let (accepted, connections) = mpsc::channel(CONNECTIONS_WAITING);
-        tokio::spawn(accept(listener, acceptor, accepted));
+        let services = NodeServices::boot(process_services(&layout, node, binary, &etcd));
+        let stats = NodeStatsReader::new(&layout, node, CgroupHierarchies::detect()?);
+        let resources = CosiResourceStore::new(node, Arc::clone(&services), etcd.clone());
+        let machined = MachinedServer { node, layout, services, etcd, calls: Arc::new(calls), stats, resources };
+        let (accepted, connections) = mpsc::channel(CONNECTION_QUEUE_LEN);
+        tokio::spawn(accept_loop(listener, acceptor, accepted));
         tonic::transport::Server::builder()
-            .add_service(others.before(MachineServiceServer::new(machined.clone())))
-            .add_service(others.before(StateServer::new(machined.clone())))
-            .add_service(others.before(TimeServiceServer::new(machined)))
+            .add_service(proxy.wrap(MachineServiceServer::new(machined.clone())))
+            .add_service(proxy.wrap(StateServer::new(machined.clone())))
+            .add_service(proxy.wrap(TimeServiceServer::new(machined)))
             .serve_with_incoming(ReceiverStream::new(connections))
             .await
             .map_err(MachinedError::Serve)
     })
 }
 
-/// The services that have a program here. `cri` is the runtime of pods, for which the kubelet waits; what Talos calls
-/// `containerd` runs nothing but parts of its own.
-fn parts(layout: &Layout, node: Node, program: &Path, etcd: &etcd::Etcd) -> Vec<Service> {
-    let plan = |part: Part, line: Vec<String>, runner, health| Plan {
-        line: [
-            program.display().to_string(),
+/// Returns the services that run a process. `cri` is the pods' runtime, which the kubelet waits for. Talos's
+/// `containerd` service runs only Talos's own components.
+fn process_services(
+    layout: &LabLayout,
+    node: LabNode,
+    binary: &Path,
+    etcd: &etcd::EtcdGatewayClient,
+) -> Vec<SupervisedService> {
+    let plan = |component: LabComponent, command: Vec<String>, runner, health| ServiceDefinition {
+        command: [
+            binary.display().to_string(),
             "exec".into(),
             "--part".into(),
-            part.to_string(),
+            component.to_string(),
             node.to_string(),
             "--".into(),
         ]
         .into_iter()
-        .chain(line)
+        .chain(command)
         .collect(),
         runner,
-        log: layout.log(node, part),
+        log: layout.log(node, component),
         health,
-        after: None,
-        first: None,
+        depends_on: None,
+        pre_start: None,
         prepared: OnceCell::new(),
     };
-    let health = Health::Cri(layout.containerd_socket(node));
-    let cri = plan(Part::Containerd, node::containerd::command(layout, node), Runner::Process, health);
-    let cri = Service::new("cri", cri);
+    let health = ServiceHealthCheck::Cri(layout.containerd_socket(node));
+    let cri = plan(LabComponent::Containerd, node::containerd::command(layout, node), ServiceRunner::Process, health);
+    let cri = SupervisedService::new("cri", cri);
 
-    let health = Health::Kubelet(([127, 0, 0, 1], 10248).into());
-    let mut kubelet = plan(Part::Kubelet, node::kubelet::command(layout, node), Runner::Container, health);
-    kubelet.after = Some(cri.clone());
-    kubelet.first = Some(node::containerd::import_command(layout, node));
+    let health = ServiceHealthCheck::Kubelet(([127, 0, 0, 1], 10248).into());
+    let mut kubelet =
+        plan(LabComponent::Kubelet, node::kubelet::command(layout, node), ServiceRunner::Container, health);
+    kubelet.depends_on = Some(cri.clone());
+    kubelet.pre_start = Some(node::containerd::import_command(layout, node));
 
     if node.is_worker() {
-        return vec![cri, Service::new("kubelet", kubelet)];
+        return vec![cri, SupervisedService::new("kubelet", kubelet)];
     }
-    let health = Health::Etcd(etcd.clone());
-    let mut member = plan(Part::Etcd, node::etcd::command(layout, node), Runner::Container, health);
-    if join::is_due(layout, node) {
-        member.first = Some([&program.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
+    let health = ServiceHealthCheck::Etcd(etcd.clone());
+    let mut member = plan(LabComponent::Etcd, node::etcd::command(layout, node), ServiceRunner::Container, health);
+    if join::must_rejoin(layout, node) {
+        member.pre_start = Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
         tokio::spawn(join::promote(etcd.clone(), node));
     }
-    vec![cri, Service::new("kubelet", kubelet), Service::new("etcd", member)]
+    vec![cri, SupervisedService::new("kubelet", kubelet), SupervisedService::new("etcd", member)]
 }
 
-fn acceptor(layout: &Layout, node: Node) -> Result<TlsAcceptor, MachinedError> {
+fn tls_acceptor(layout: &LabLayout, node: LabNode) -> Result<TlsAcceptor, MachinedError> {
     let name = format!("machined-{node}");
-    let roots = roots(layout)?;
-    let tls = |e: rustls::Error| MachinedError::Tls(e.into());
+    let roots = load_roots(layout)?;
+    let tls_error = |e: rustls::Error| MachinedError::Tls(e.into());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let verifier = verifier.build().map_err(|e| MachinedError::Tls(e.into()))?;
     let path = layout.key(&name);
-    let key = pki::private_key(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
+    let key = pki::load_private_key(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(tls)?
+        .map_err(tls_error)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(certificates(&layout.certificate(&name))?, key)
-        .map_err(tls)?;
+        .with_single_cert(load_certificates(&layout.certificate(&name))?, key)
+        .map_err(tls_error)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-fn roots(layout: &Layout) -> Result<RootCertStore, MachinedError> {
+fn load_roots(layout: &LabLayout) -> Result<RootCertStore, MachinedError> {
     let mut roots = RootCertStore::empty();
-    let authority = layout.certificate("talos-ca");
-    for certificate in certificates(&authority)? {
-        roots.add(certificate).map_err(|e| MachinedError::File { path: authority.clone(), source: e.into() })?;
+    let ca_path = layout.certificate("talos-ca");
+    for certificate in load_certificates(&ca_path)? {
+        roots.add(certificate).map_err(|e| MachinedError::File { path: ca_path.clone(), source: e.into() })?;
     }
     Ok(roots)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, MachinedError> {
+fn load_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, MachinedError> {
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
     read.map_err(|e| MachinedError::File { path: path.to_owned(), source: e.into() })
 }
 
-/// Takes connections for ever; each handshake in a task of its own, so that a slow one delays nobody.
-async fn accept(listener: TcpListener, acceptor: TlsAcceptor, accepted: mpsc::Sender<std::io::Result<Authenticated>>) {
+/// Accepts connections forever. Each handshake runs in its own task, so that a slow one delays no other.
+async fn accept_loop(
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    accepted: mpsc::Sender<std::io::Result<AuthenticatedStream>>,
+) {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             // Out of file descriptors: the connection waits in the kernel until one is free.
@@ -244,37 +243,37 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, accepted: mpsc::Se
         };
         let (acceptor, accepted) = (acceptor.clone(), accepted.clone());
         tokio::spawn(async move {
-            let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await else { return };
+            let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
             let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
             let roles = certificate.map(|certificate| roles::organizations(certificate)).unwrap_or_default();
-            let caller = Caller { roles, peer: peer.to_string() };
-            // Nobody serves any more: the process ends.
-            let _ = accepted.send(Ok(Authenticated { stream, caller })).await;
+            let caller = CallerIdentity { roles, peer: peer.to_string() };
+            // A closed channel means that the server stopped and the process is exiting.
+            let _ = accepted.send(Ok(AuthenticatedStream { stream, caller })).await;
         });
     }
 }
 
-/// A connection whose other end is known.
-struct Authenticated {
+/// A TLS connection with the identity of its client.
+struct AuthenticatedStream {
     stream: TlsStream<TcpStream>,
-    caller: Caller,
+    caller: CallerIdentity,
 }
 
-impl Connected for Authenticated {
-    type ConnectInfo = Caller;
+impl Connected for AuthenticatedStream {
+    type ConnectInfo = CallerIdentity;
 
-    fn connect_info(&self) -> Caller {
+    fn connect_info(&self) -> CallerIdentity {
         self.caller.clone()
     }
 }
 
-impl AsyncRead for Authenticated {
+impl AsyncRead for AuthenticatedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Authenticated {
+impl AsyncWrite for AuthenticatedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<std::io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }

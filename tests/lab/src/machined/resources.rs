@@ -1,9 +1,9 @@
-//! COSI's `Get` and `Watch` for the resources by which a client learns whom it talks to and what the machine is doing.
+//! COSI `Get` and `Watch` for the resources that identify the machine and describe its state.
 //!
-//! Kinds that Talos has and the lab keeps nothing of are answered as where no such resource exists; other kinds and
-//! namespaces are refused, in Talos's words (internal/app/resources). A machine here has no watchdog, so there is no
-//! status of one. The statuses of static pods never change, as on a Talos whose kubelet reaches no API server. Left
-//! out: lists, watches of one resource, and every condition of a machine's readiness but its services.
+//! A resource type that Talos has but the lab does not simulate is reported as not found. Other types and namespaces
+//! are rejected with Talos's messages (internal/app/resources). A lab machine has no watchdog, and so no watchdog
+//! status. Static pod statuses never change, as on a Talos whose kubelet reaches no API server. Does not support lists,
+//! watches of a single resource, or readiness conditions other than the services.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -13,22 +13,22 @@ use std::time::Duration;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::addressed;
 use super::calls::now_ms;
-use super::etcd::Etcd;
-use super::follow::{Stream, follow};
-use super::server::Machined;
-use super::services::{Services, Stage};
+use super::etcd::EtcdGatewayClient;
+use super::follow::{GrpcMessageStream, polling_stream};
+use super::routing;
+use super::server::MachinedServer;
+use super::services::{LabMachineStage, NodeServices};
 use super::wire::state::state_server::State;
 use super::wire::state::{
     EtcdMemberSpec, Event, EventType, GetRequest, GetResponse, HostnameStatusSpec, MachineStatusSpec,
     MachineStatusStatus, Metadata, NetIpPrefix, NodeAddressSpec, Resource, ServiceSpec, Spec, SystemInformationSpec,
     Timestamp, UnmetCondition, VolumeStatusSpec, WatchRequest, WatchResponse,
 };
-use crate::layout::{Node, VIP};
+use crate::layout::{LabNode, VIP};
 
-/// For the node's own etcd to tell its id, where it is not known yet.
-const ETCD_WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for reading the node's etcd member ID while it is unknown.
+const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The namespaces of a control plane's Talos.
 const NAMESPACES: [&str; 12] = [
@@ -45,8 +45,8 @@ const NAMESPACES: [&str; 12] = [
     "runtime",
     "secrets",
 ];
-/// Kinds that a control plane's Talos has; those of them that an observer may want.
-const KINDS: [&str; 14] = [
+/// The resource types of a control plane's Talos that an observer may request.
+const RESOURCE_TYPES: [&str; 14] = [
     "AddressStatuses.net.talos.dev",
     "EtcdMembers.etcd.talos.dev",
     "HostnameStatuses.net.talos.dev",
@@ -63,48 +63,54 @@ const KINDS: [&str; 14] = [
     "WatchdogTimerStatuses.runtime.talos.dev",
 ];
 
-type Events = Stream<WatchResponse>;
+type WatchEventStream = GrpcMessageStream<WatchResponse>;
 
-/// What the resources are made of.
+/// The node state from which the resources are derived.
 #[derive(Clone)]
-pub(super) struct Resources {
-    node: Node,
-    services: Arc<Services>,
-    etcd: Etcd,
-    /// The id of the node's own member, once it was told.
-    member: Arc<OnceLock<u64>>,
+pub(super) struct CosiResourceStore {
+    node: LabNode,
+    services: Arc<NodeServices>,
+    etcd: EtcdGatewayClient,
+    /// The ID of the node's etcd member, once known.
+    member_id: Arc<OnceLock<u64>>,
     booted_ms: u64,
 }
 
-/// A resource's spec in both forms, and whose work it is.
-struct Kept {
+/// A resource's spec as protobuf and YAML, and the controller that owns it.
+struct ResourceSpec {
     owner: &'static str,
-    bytes: Vec<u8>,
+    proto: Vec<u8>,
     yaml: String,
 }
 
-impl Resources {
-    pub(super) fn new(node: Node, services: Arc<Services>, etcd: Etcd) -> Self {
-        Self { node, services, etcd, member: Arc::default(), booted_ms: now_ms() }
+impl CosiResourceStore {
+    pub(super) fn new(node: LabNode, services: Arc<NodeServices>, etcd: EtcdGatewayClient) -> Self {
+        Self { node, services, etcd, member_id: Arc::default(), booted_ms: now_ms() }
     }
 
-    async fn get(&self, asked: GetRequest) -> Result<Resource, Status> {
-        if !KINDS.iter().any(|kind| kind.eq_ignore_ascii_case(&asked.r#type)) {
-            return Err(Status::permission_denied(format!("resource type {:?} is not supported", asked.r#type)));
+    async fn get(&self, query: GetRequest) -> Result<Resource, Status> {
+        if !RESOURCE_TYPES.iter().any(|kind| kind.eq_ignore_ascii_case(&query.r#type)) {
+            return Err(Status::permission_denied(format!("resource type {:?} is not supported", query.r#type)));
         }
-        if !NAMESPACES.contains(&asked.namespace.as_str()) {
-            return Err(Status::permission_denied(format!("namespace {:?} is not supported", asked.namespace)));
+        if !NAMESPACES.contains(&query.namespace.as_str()) {
+            return Err(Status::permission_denied(format!("namespace {:?} is not supported", query.namespace)));
         }
-        let GetRequest { namespace, r#type: kind, id } = asked;
+        let GetRequest { namespace, r#type: kind, id } = query;
         let missing = || Status::not_found(format!("resource {kind}({namespace}/{id}@undefined) doesn't exist"));
         if namespace == "etcd" && !self.node.is_worker() {
-            self.learn_member().await;
+            self.load_member_id().await;
         }
-        self.all(&namespace, &kind).remove(&id).ok_or_else(missing)
+        self.list(&namespace, &kind).remove(&id).ok_or_else(missing)
     }
 
-    fn resource(&self, namespace: &str, kind: &str, id: &str, Kept { owner, bytes, yaml }: Kept) -> Resource {
-        let at = Timestamp { seconds: i64::try_from(self.booted_ms / 1_000).unwrap_or(i64::MAX), nanos: 0 };
+    fn build_resource(
+        &self,
+        namespace: &str,
+        kind: &str,
+        id: &str,
+        ResourceSpec { owner, proto: bytes, yaml }: ResourceSpec,
+    ) -> Resource {
+        let created_at = Timestamp { seconds: i64::try_from(self.booted_ms / 1_000).unwrap_or(i64::MAX), nanos: 0 };
         let metadata = Metadata {
             namespace: namespace.to_owned(),
             r#type: kind.to_owned(),
@@ -112,207 +118,210 @@ impl Resources {
             version: "1".to_owned(),
             owner: owner.to_owned(),
             phase: "running".to_owned(),
-            created: Some(at),
-            updated: Some(at),
+            created: Some(created_at),
+            updated: Some(created_at),
         };
         Resource { metadata: Some(metadata), spec: Some(Spec { proto_spec: bytes, yaml_spec: yaml }) }
     }
 
-    /// The resources of a kind, by their ids.
-    fn all(&self, namespace: &str, kind: &str) -> BTreeMap<String, Resource> {
-        let all = match (namespace, kind) {
+    /// Returns the resources of a type, by ID.
+    fn list(&self, namespace: &str, kind: &str) -> BTreeMap<String, Resource> {
+        let specs = match (namespace, kind) {
             ("runtime", "MachineStatuses.runtime.talos.dev") => {
-                vec![("machine", machine_status(self.services.stage(), &ill(&self.services)))]
+                vec![("machine", machine_status_spec(self.services.stage(), &unready_services(&self.services)))]
             }
-            ("network", "HostnameStatuses.net.talos.dev") => vec![("hostname", hostname(self.node.name()))],
-            ("network", "NodeAddresses.net.talos.dev") => vec![("current", node_address(&carried(self.node)))],
+            ("network", "HostnameStatuses.net.talos.dev") => vec![("hostname", hostname_spec(self.node.name()))],
+            ("network", "NodeAddresses.net.talos.dev") => {
+                vec![("current", node_address_spec(&current_addresses(self.node)))]
+            }
             ("hardware", "SystemInformations.hardware.talos.dev") => {
-                vec![("systeminformation", system_information(&self.node.uuid()))]
+                vec![("systeminformation", system_information_spec(&self.node.uuid()))]
             }
             ("etcd", "EtcdMembers.etcd.talos.dev") => {
-                Vec::from_iter(self.member.get().map(|id| ("local", member(*id))))
+                Vec::from_iter(self.member_id.get().map(|id| ("local", etcd_member_spec(*id))))
             }
-            ("runtime", "VolumeStatuses.block.talos.dev") => vec![("ETCD", etcd_volume())],
+            ("runtime", "VolumeStatuses.block.talos.dev") => vec![("ETCD", etcd_volume_spec())],
             // A service that does not run has no resource.
             ("runtime", "Services.v1alpha1.talos.dev") => {
-                let all = self.services.all().iter().map(|one| (one.id, one.told()));
-                all.filter(|(_, told)| told.state == "Running")
-                    .map(|(id, told)| (id, service(true, told.healthy)))
+                let statuses = self.services.list().iter().map(|entry| (entry.id, entry.status()));
+                statuses
+                    .filter(|(_, status)| status.state == "Running")
+                    .map(|(id, status)| (id, service_spec(true, status.healthy)))
                     .collect()
             }
             _ => Vec::new(),
         };
-        all.into_iter().map(|(id, kept)| (id.to_owned(), self.resource(namespace, kind, id, kept))).collect()
+        specs.into_iter().map(|(id, spec)| (id.to_owned(), self.build_resource(namespace, kind, id, spec))).collect()
     }
 
-    /// As Talos keeps it: read once, from the member itself.
-    async fn learn_member(&self) {
-        if self.member.get().is_none()
-            && let Ok(Ok(status)) = tokio::time::timeout(ETCD_WITHIN, self.etcd.status()).await
+    /// Reads the member ID once from the member itself, as Talos does.
+    async fn load_member_id(&self) {
+        if self.member_id.get().is_none()
+            && let Ok(Ok(status)) = tokio::time::timeout(MEMBER_ID_TIMEOUT, self.etcd.status()).await
         {
-            self.member.get_or_init(|| status.member_id);
+            self.member_id.get_or_init(|| status.member_id);
         }
     }
 
-    /// An empty message; what exists, if that is asked for; then each change.
-    fn watch(self, asked: WatchRequest, now_ms: u64) -> Result<Events, Status> {
-        if !KINDS.contains(&asked.r#type.as_str()) || asked.id.is_some() || asked.api_version != 1 {
-            return Err(Status::unimplemented(format!("the lab has no such watch: {asked:?}")));
+    /// Sends an empty message, then the existing resources if requested, then each change.
+    fn watch(self, query: WatchRequest, now_ms: u64) -> Result<WatchEventStream, Status> {
+        if !RESOURCE_TYPES.contains(&query.r#type.as_str()) || query.id.is_some() || query.api_version != 1 {
+            return Err(Status::unimplemented(format!("the lab has no such watch: {query:?}")));
         }
-        let mut known = self.all(&asked.namespace, &asked.r#type);
-        let mut first = vec![WatchResponse::default()];
-        if asked.options.is_some_and(|options| options.bootstrap_contents) {
-            first.extend(known.values().map(|one| event(EventType::Created, one)));
-            first.push(all_sent(asked.clone(), now_ms));
+        let mut known = self.list(&query.namespace, &query.r#type);
+        let mut initial = vec![WatchResponse::default()];
+        if query.options.is_some_and(|options| options.bootstrap_contents) {
+            initial.extend(known.values().map(|resource| watch_event(EventType::Created, resource)));
+            initial.push(bootstrapped_event(query.clone(), now_ms));
         }
-        Ok(follow(first, move || {
-            let before = std::mem::replace(&mut known, self.all(&asked.namespace, &asked.r#type));
+        Ok(polling_stream(initial, move || {
+            let before = std::mem::replace(&mut known, self.list(&query.namespace, &query.r#type));
             let gone = before.iter().filter(|(id, _)| !known.contains_key(*id));
-            let changed = known.iter().filter_map(|(id, one)| match before.get(id) {
-                None => Some(event(EventType::Created, one)),
-                Some(old) => (old != one).then(|| event(EventType::Updated, one)),
+            let changed = known.iter().filter_map(|(id, resource)| match before.get(id) {
+                None => Some(watch_event(EventType::Created, resource)),
+                Some(old) => (old != resource).then(|| watch_event(EventType::Updated, resource)),
             });
-            gone.map(|(_, one)| event(EventType::Destroyed, one)).chain(changed).collect()
+            gone.map(|(_, resource)| watch_event(EventType::Destroyed, resource)).chain(changed).collect()
         }))
     }
 }
 
-fn event(what: EventType, resource: &Resource) -> WatchResponse {
-    WatchResponse { event: vec![Event { resource: Some(resource.clone()), event_type: what.into() }] }
+fn watch_event(event_type: EventType, resource: &Resource) -> WatchResponse {
+    WatchResponse { event: vec![Event { resource: Some(resource.clone()), event_type: event_type.into() }] }
 }
 
-/// The mark after the resources that existed. It has the machine's time.
-fn all_sent(asked: WatchRequest, now_ms: u64) -> WatchResponse {
+/// Builds the marker event that follows the existing resources. It carries the machine's time.
+fn bootstrapped_event(query: WatchRequest, now_ms: u64) -> WatchResponse {
     let now = Some(Timestamp {
         seconds: i64::try_from(now_ms / 1_000).unwrap_or(i64::MAX),
         nanos: i32::try_from(now_ms % 1_000 * 1_000_000).unwrap_or(0),
     });
     let metadata = Metadata {
-        namespace: asked.namespace,
-        r#type: asked.r#type,
+        namespace: query.namespace,
+        r#type: query.r#type,
         version: "undefined".to_owned(),
         phase: "running".to_owned(),
         created: now,
         updated: now,
         ..Metadata::default()
     };
-    event(EventType::Bootstrapped, &Resource { metadata: Some(metadata), spec: Some(Spec::default()) })
+    watch_event(EventType::Bootstrapped, &Resource { metadata: Some(metadata), spec: Some(Spec::default()) })
 }
 
 #[tonic::async_trait]
-impl State for Machined {
-    type WatchStream = Events;
+impl State for MachinedServer {
+    type WatchStream = WatchEventStream;
 
     /// The server never ends a watch.
-    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Events>, Status> {
-        addressed::to_one(request.metadata(), "/cosi.resource.State/Watch")?;
-        let asked = request.get_ref().clone();
-        let (argument, now_ms) = (format!("{}/{}", asked.namespace, asked.r#type), self.figures.clock().0);
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchEventStream>, Status> {
+        routing::reject_fan_out(request.metadata(), "/cosi.resource.State/Watch")?;
+        let query = request.get_ref().clone();
+        let (argument, now_ms) = (format!("{}/{}", query.namespace, query.r#type), self.stats.clock().0);
         let resources = self.resources.clone();
-        let work = async move { resources.watch(asked, now_ms) };
-        self.carry_out(&request, "Watch", &argument, work).await.1.map(Response::new)
+        let handler = async move { resources.watch(query, now_ms) };
+        self.execute(&request, "Watch", &argument, handler).await.1.map(Response::new)
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        addressed::to_one(request.metadata(), "/cosi.resource.State/Get")?;
-        let asked = request.get_ref().clone();
-        let argument = format!("{}/{}/{}", asked.namespace, asked.r#type, asked.id);
+        routing::reject_fan_out(request.metadata(), "/cosi.resource.State/Get")?;
+        let query = request.get_ref().clone();
+        let argument = format!("{}/{}/{}", query.namespace, query.r#type, query.id);
         let resources = self.resources.clone();
-        let work = async move { Ok(GetResponse { resource: Some(resources.get(asked).await?) }) };
-        self.answer(&request, "Get", &argument, work).await
+        let handler = async move { Ok(GetResponse { resource: Some(resources.get(query).await?) }) };
+        self.handle_unary(&request, "Get", &argument, handler).await
     }
 }
 
-/// What keeps the machine from being ready, as Talos says it of services.
-fn ill(services: &Services) -> String {
-    let word = |service: &super::supervise::Service| {
-        let told = service.told();
-        let how = match (told.state, told.healthy) {
+/// Describes the services that keep the machine from being ready, as Talos does.
+fn unready_services(services: &NodeServices) -> String {
+    let describe = |service: &super::supervise::SupervisedService| {
+        let status = service.status();
+        let condition = match (status.state, status.healthy) {
             ("Running", None | Some(true)) => return None,
             ("Running", Some(false)) => "healthy",
             _ => "running",
         };
-        Some(format!("{} not {how}", service.id))
+        Some(format!("{} not {condition}", service.id))
     };
-    services.all().iter().filter_map(word).collect::<Vec<_>>().join(", ")
+    services.list().iter().filter_map(describe).collect::<Vec<_>>().join(", ")
 }
 
-/// `ill` is empty where every service is well. A machine that goes down is ready, by Talos's own logic: the stage
-/// counts.
-fn machine_status(stage: Stage, ill: &str) -> Kept {
-    let judged = matches!(stage, Stage::Booting | Stage::Running);
-    let unmet = UnmetCondition { name: "services".to_owned(), reason: ill.to_owned() };
-    let unmet_conditions = if judged && !ill.is_empty() { vec![unmet] } else { Vec::new() };
+/// `unready` is empty if every service is healthy. By Talos's own logic, a machine that is shutting down is ready, so
+/// only its stage shows the shutdown.
+fn machine_status_spec(stage: LabMachineStage, unready: &str) -> ResourceSpec {
+    let checks_services = matches!(stage, LabMachineStage::Booting | LabMachineStage::Running);
+    let unmet = UnmetCondition { name: "services".to_owned(), reason: unready.to_owned() };
+    let unmet_conditions = if checks_services && !unready.is_empty() { vec![unmet] } else { Vec::new() };
     let ready = unmet_conditions.is_empty();
     let conditions = match ready {
         true => " []".to_owned(),
-        false => format!("\n        - name: services\n          reason: {ill}"),
+        false => format!("\n        - name: services\n          reason: {unready}"),
     };
     let status = Some(MachineStatusStatus { ready, unmet_conditions });
-    Kept {
+    ResourceSpec {
         owner: "runtime.MachineStatusController",
-        bytes: MachineStatusSpec { stage: stage as i32, status }.encode_to_vec(),
+        proto: MachineStatusSpec { stage: stage as i32, status }.encode_to_vec(),
         yaml: format!("stage: {}\nstatus:\n    ready: {ready}\n    unmetConditions:{conditions}\n", stage.name()),
     }
 }
 
-fn hostname(name: &str) -> Kept {
-    Kept {
+fn hostname_spec(name: &str) -> ResourceSpec {
+    ResourceSpec {
         owner: "network.HostnameSpecController",
-        bytes: HostnameStatusSpec { hostname: name.to_owned() }.encode_to_vec(),
+        proto: HostnameStatusSpec { hostname: name.to_owned() }.encode_to_vec(),
         yaml: format!("hostname: {name}\ndomainname: \"\"\n"),
     }
 }
 
-/// What a virtual machine of QEMU's says it is; its uuid is the one that the Proxmox beneath has, too.
-fn system_information(uuid: &str) -> Kept {
+/// Builds the system information of a QEMU VM, with the UUID that the simulated Proxmox also has.
+fn system_information_spec(uuid: &str) -> ResourceSpec {
     let (manufacturer, product_name) = ("QEMU".to_owned(), "Standard PC (Q35 + ICH9, 2009)".to_owned());
     let yaml = format!("manufacturer: {manufacturer}\nproductName: {product_name}\nuuid: {uuid}\n");
-    Kept {
+    ResourceSpec {
         owner: "hardware.SystemInfoController",
-        bytes: SystemInformationSpec { manufacturer, product_name, uuid: uuid.to_owned() }.encode_to_vec(),
+        proto: SystemInformationSpec { manufacturer, product_name, uuid: uuid.to_owned() }.encode_to_vec(),
         yaml,
     }
 }
 
-fn node_address(addresses: &[(Ipv4Addr, i32)]) -> Kept {
+fn node_address_spec(addresses: &[(Ipv4Addr, i32)]) -> ResourceSpec {
     let prefix = |(ip, length): &(Ipv4Addr, i32)| NetIpPrefix { ip: ip.octets().to_vec(), prefix_length: *length };
     let lines: String = addresses.iter().map(|(ip, length)| format!("    - {ip}/{length}\n")).collect();
-    Kept {
+    ResourceSpec {
         owner: "network.NodeAddressController",
-        bytes: NodeAddressSpec { addresses: addresses.iter().map(prefix).collect() }.encode_to_vec(),
+        proto: NodeAddressSpec { addresses: addresses.iter().map(prefix).collect() }.encode_to_vec(),
         yaml: format!("addresses:\n{lines}sortAlgorithm: v1\n"),
     }
 }
 
-/// The node's own address, and the virtual one where this node carries it: only then can it be bound here.
-fn carried(node: Node) -> Vec<(Ipv4Addr, i32)> {
+/// Returns the node's own address, and the VIP if this node holds it: only then can it be bound here.
+fn current_addresses(node: LabNode) -> Vec<(Ipv4Addr, i32)> {
     let vip = UdpSocket::bind((VIP, 0)).is_ok().then_some((VIP, 32));
     [Some((node.address(), 24)), vip].into_iter().flatten().collect()
 }
 
-fn member(id: u64) -> Kept {
+fn etcd_member_spec(id: u64) -> ResourceSpec {
     let member_id = format!("{id:016x}");
     let yaml = format!("memberID: {member_id}\n");
-    Kept { owner: "etcd.MemberController", bytes: EtcdMemberSpec { member_id }.encode_to_vec(), yaml }
+    ResourceSpec { owner: "etcd.MemberController", proto: EtcdMemberSpec { member_id }.encode_to_vec(), yaml }
 }
 
-fn service(running: bool, healthy: Option<bool>) -> Kept {
+fn service_spec(running: bool, healthy: Option<bool>) -> ResourceSpec {
     let (unknown, healthy) = (healthy.is_none(), healthy.unwrap_or(false));
-    Kept {
+    ResourceSpec {
         owner: "v1alpha1.ServiceController",
-        bytes: ServiceSpec { running, healthy, unknown }.encode_to_vec(),
+        proto: ServiceSpec { running, healthy, unknown }.encode_to_vec(),
         yaml: format!("running: {running}\nhealthy: {healthy}\nunknown: {unknown}\n"),
     }
 }
 
-/// Up to Talos 1.13 etcd's data is a folder of the partition EPHEMERAL.
-fn etcd_volume() -> Kept {
+/// Up to Talos 1.13, etcd's data is a directory on the EPHEMERAL partition.
+fn etcd_volume_spec() -> ResourceSpec {
     let (ready, directory) = (6, 3);
     let parent_id = "EPHEMERAL".to_owned();
-    Kept {
+    ResourceSpec {
         owner: "block.VolumeManagerController",
-        bytes: VolumeStatusSpec { phase: ready, location: String::new(), r#type: directory, parent_id }.encode_to_vec(),
+        proto: VolumeStatusSpec { phase: ready, location: String::new(), r#type: directory, parent_id }.encode_to_vec(),
         yaml: "phase: ready\ntype: directory\nparentID: EPHEMERAL\n".to_owned(),
     }
 }
@@ -321,46 +330,50 @@ fn etcd_volume() -> Kept {
 mod tests {
     use super::*;
 
-    /// Bytes and texts that Talos's own code makes of the same (pkg/machinery v1.13.9).
+    /// The expected bytes and YAML were produced by Talos's own code (pkg/machinery v1.13.9).
     #[test]
-    fn specs_are_taloss_own() {
+    fn specs_match_talos_encoding() {
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let ill = "etcd not healthy, kubelet not running";
+        let unready = "etcd not healthy, kubelet not running";
         let addresses = [(Ipv4Addr::new(192, 0, 2, 1), 24), (Ipv4Addr::new(192, 0, 2, 100), 32)];
         let table = [
-            (hostname("cp1"), "0a03637031", "hostname: cp1\ndomainname: \"\"\n"),
+            (hostname_spec("cp1"), "0a03637031", "hostname: cp1\ndomainname: \"\"\n"),
             (
-                node_address(&addresses),
+                node_address_spec(&addresses),
                 "0a080a04c000020110180a080a04c00002641020",
                 "addresses:\n    - 192.0.2.1/24\n    - 192.0.2.100/32\nsortAlgorithm: v1\n",
             ),
             (
-                machine_status(Stage::Running, ""),
+                machine_status_spec(LabMachineStage::Running, ""),
                 "080412020801",
                 "stage: running\nstatus:\n    ready: true\n    unmetConditions: []\n",
             ),
             (
-                machine_status(Stage::Booting, ill),
+                machine_status_spec(LabMachineStage::Booting, unready),
                 "0801123312310a087365727669636573122565746364206e6f74206865616c7468792c206b7562656c6574206e6f742072756e6e696e67",
                 "stage: booting\nstatus:\n    ready: false\n    unmetConditions:\n        - name: services\n          reason: etcd not healthy, kubelet not running\n",
             ),
             (
-                system_information("00000000-0000-4000-8000-000000000101"),
+                system_information_spec("00000000-0000-4000-8000-000000000101"),
                 "0a0451454d55121e5374616e646172642050432028513335202b20494348392c2032303039292a2430303030303030302d303030302d343030302d383030302d303030303030303030313031",
                 "manufacturer: QEMU\nproductName: Standard PC (Q35 + ICH9, 2009)\nuuid: 00000000-0000-4000-8000-000000000101\n",
             ),
-            (member(0x8e9e_05c5_2164_694d), "0a1038653965303563353231363436393464", "memberID: 8e9e05c52164694d\n"),
-            (service(true, Some(true)), "08011001", "running: true\nhealthy: true\nunknown: false\n"),
             (
-                etcd_volume(),
+                etcd_member_spec(0x8e9e_05c5_2164_694d),
+                "0a1038653965303563353231363436393464",
+                "memberID: 8e9e05c52164694d\n",
+            ),
+            (service_spec(true, Some(true)), "08011001", "running: true\nhealthy: true\nunknown: false\n"),
+            (
+                etcd_volume_spec(),
                 "08068001039a0109455048454d4552414c",
                 "phase: ready\ntype: directory\nparentID: EPHEMERAL\n",
             ),
         ];
-        for (kept, bytes, yaml) in table {
-            assert_eq!((hex(&kept.bytes).as_str(), kept.yaml.as_str()), (bytes, yaml));
+        for (spec, bytes, yaml) in table {
+            assert_eq!((hex(&spec.proto).as_str(), spec.yaml.as_str()), (bytes, yaml));
         }
-        let rebooting = machine_status(Stage::Rebooting, ill);
+        let rebooting = machine_status_spec(LabMachineStage::Rebooting, unready);
         assert!(rebooting.yaml.starts_with("stage: rebooting\nstatus:\n    ready: true\n"), "{}", rebooting.yaml);
     }
 }

@@ -1,7 +1,6 @@
-//! Who may call what: roles from the Organization of the caller's certificate, as Talos has them.
+//! Authorizes calls by the roles in the Organization of the caller's certificate, as Talos does.
 //!
-//! The certificate has been verified by TLS before it is looked at here; what is read is its subject, by the few rules
-//! of DER that this takes.
+//! TLS has already verified the certificate. This module reads only its subject, with a minimal DER parser.
 
 /// May read and change services.
 const OPERATOR: &str = "os:operator";
@@ -9,88 +8,88 @@ const OPERATOR: &str = "os:operator";
 const ADMIN: &str = "os:admin";
 /// May read.
 const READER: &str = "os:reader";
-/// May ask after etcd and take its snapshot.
+/// May query etcd and take snapshots.
 const ETCD_BACKUP: &str = "os:etcd:backup";
 
-/// The calls that change something; every other call of the lab's only reads.
-const MUTATING: [&str; 6] = ["ServiceStart", "ServiceStop", "ServiceRestart", "Restart", "Reboot", "Reset"];
-/// Those that take a role which may do everything.
-const ADMINS: [&str; 1] = ["Reset"];
-/// Those that a role for backups of etcd may make, too.
-const OF_BACKUP: [&str; 3] = ["EtcdStatus", "EtcdMemberList", "EtcdAlarmList"];
+/// The mutating calls. All other lab calls are read-only.
+const MUTATING_CALLS: [&str; 6] = ["ServiceStart", "ServiceStop", "ServiceRestart", "Restart", "Reboot", "Reset"];
+/// The calls that require the admin role.
+const ADMIN_CALLS: [&str; 1] = ["Reset"];
+/// The calls that the etcd backup role may also make.
+const ETCD_BACKUP_CALLS: [&str; 3] = ["EtcdStatus", "EtcdMemberList", "EtcdAlarmList"];
 
 /// Whether a call changes something.
 pub(super) fn is_mutating(rpc: &str) -> bool {
-    MUTATING.contains(&rpc)
+    MUTATING_CALLS.contains(&rpc)
 }
 
 /// Whether a caller with these roles may make this call.
-pub(super) fn may(roles: &[String], rpc: &str) -> bool {
-    let enough: &[&str] = match rpc {
-        _ if ADMINS.contains(&rpc) => &[ADMIN],
+pub(super) fn is_authorized(roles: &[String], rpc: &str) -> bool {
+    let allowed_roles: &[&str] = match rpc {
+        _ if ADMIN_CALLS.contains(&rpc) => &[ADMIN],
         _ if is_mutating(rpc) => &[OPERATOR, ADMIN],
-        _ if OF_BACKUP.contains(&rpc) => &[READER, OPERATOR, ADMIN, ETCD_BACKUP],
+        _ if ETCD_BACKUP_CALLS.contains(&rpc) => &[READER, OPERATOR, ADMIN, ETCD_BACKUP],
         _ => &[READER, OPERATOR, ADMIN],
     };
-    roles.iter().any(|role| enough.contains(&role.as_str()))
+    roles.iter().any(|role| allowed_roles.contains(&role.as_str()))
 }
 
-/// The Organizations in the subject of a certificate in DER; none where it is not understood.
+/// Returns the Organizations in the subject of a DER certificate, or none if it cannot be parsed.
 pub(super) fn organizations(certificate: &[u8]) -> Vec<String> {
-    subject(certificate).map(names_in).unwrap_or_default()
+    subject(certificate).map(organizations_in).unwrap_or_default()
 }
 
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const OBJECT: u8 = 0x06;
+const SEQUENCE_TAG: u8 = 0x30;
+const VERSION_TAG: u8 = 0xa0;
+const OID_TAG: u8 = 0x06;
 /// The attribute `organizationName`, 2.5.4.10.
-const ORGANIZATION: [u8; 3] = [0x55, 0x04, 0x0a];
+const ORGANIZATION_OID: [u8; 3] = [0x55, 0x04, 0x0a];
 
 /// `Certificate { tbs { [version], serial, algorithm, issuer, validity, subject, … }, … }`
 fn subject(certificate: &[u8]) -> Option<&[u8]> {
-    let (_, certificate, _) = element(certificate)?;
-    let (kind, mut rest, _) = element(certificate)?;
-    if kind != SEQUENCE {
+    let (_, certificate, _) = split_der_element(certificate)?;
+    let (tag, mut rest, _) = split_der_element(certificate)?;
+    if tag != SEQUENCE_TAG {
         return None;
     }
-    if rest.first() == Some(&VERSION) {
-        rest = element(rest)?.2;
+    if rest.first() == Some(&VERSION_TAG) {
+        rest = split_der_element(rest)?.2;
     }
     for _ in ["serial", "algorithm", "issuer", "validity"] {
-        rest = element(rest)?.2;
+        rest = split_der_element(rest)?.2;
     }
-    element(rest).map(|(_, subject, _)| subject)
+    split_der_element(rest).map(|(_, subject, _)| subject)
 }
 
-/// A name is a sequence of sets of pairs (which attribute, what text).
-fn names_in(mut name: &[u8]) -> Vec<String> {
+/// Extracts the Organizations from a name, which is a sequence of sets of (attribute, value) pairs.
+fn organizations_in(mut name: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
-    while let Some((_, mut set, next)) = element(name) {
+    while let Some((_, mut set, next)) = split_der_element(name) {
         name = next;
-        while let Some((_, pair, next)) = element(set) {
+        while let Some((_, pair, next)) = split_der_element(set) {
             set = next;
-            let Some((OBJECT, attribute, text)) = element(pair) else { continue };
-            if attribute == ORGANIZATION {
-                found.extend(element(text).and_then(|(_, text, _)| String::from_utf8(text.to_vec()).ok()));
+            let Some((OID_TAG, attribute, text)) = split_der_element(pair) else { continue };
+            if attribute == ORGANIZATION_OID {
+                found.extend(split_der_element(text).and_then(|(_, text, _)| String::from_utf8(text.to_vec()).ok()));
             }
         }
     }
     found
 }
 
-/// The kind and content of the first element, and what follows it.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&kind, rest) = bytes.split_first()?;
+/// Splits off the first DER element. Returns its tag, its content and the remaining bytes.
+fn split_der_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+    let (&tag, rest) = bytes.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = if first < 0x80 {
         (usize::from(first), rest)
     } else {
-        // More than four bytes of length is no certificate of ours.
+        // No lab certificate needs more than four length bytes.
         let count = usize::from(first & 0x7f);
         let digits = rest.get(..count).filter(|_| (1..=4).contains(&count))?;
         (digits.iter().fold(0, |sum, digit| sum << 8 | usize::from(*digit)), rest.get(count..)?)
     };
-    Some((kind, rest.get(..length)?, rest.get(length..)?))
+    Some((tag, rest.get(..length)?, rest.get(length..)?))
 }
 
 #[cfg(test)]
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_what() {
+    fn authorizes_calls_by_role() {
         let roles = |text: &str| vec![text.to_owned()];
         let table = [
             ("os:reader", "Version", true),
@@ -135,8 +134,8 @@ mod tests {
             ("os:etcd:backup", "Get", false),
         ];
         for (role, rpc, expected) in table {
-            assert_eq!(may(&roles(role), rpc), expected, "{role} {rpc}");
+            assert_eq!(is_authorized(&roles(role), rpc), expected, "{role} {rpc}");
         }
-        assert!(!may(&[], "Version"));
+        assert!(!is_authorized(&[], "Version"));
     }
 }

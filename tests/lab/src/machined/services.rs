@@ -1,16 +1,16 @@
-//! The services of a node as a whole: which Talos lists, which of them may be ordered about over the API, and the
-//! machine's stage, which follows from them.
+//! The services of a node: which ones Talos lists, which may be controlled over the API, and the machine stage that
+//! follows from them.
 //!
-//! A restart is a stop that is waited for, then a start. The wait is the caller's: a caller who goes away between the
-//! two leaves the service `Finished`, for good. Once the machine is going down, orders are answered with OK and do
+//! A restart stops the service, waits for it, and starts it. The caller does the waiting, so a caller that disconnects
+//! in between leaves the service `Finished` permanently. Once the machine is shutting down, requests return OK and do
 //! nothing.
 
 use tokio::sync::watch;
 
-use super::supervise::Service;
+use super::supervise::SupervisedService;
 
-/// Parts of Talos that the lab has no program for, and whether Talos asks for their health.
-const OF_TALOS: [(&str, bool); 8] = [
+/// The Talos services that the lab runs no process for, and whether each has a health check.
+const STUB_SERVICES: [(&str, bool); 8] = [
     ("apid", true),
     ("auditd", true),
     ("containerd", true),
@@ -20,19 +20,19 @@ const OF_TALOS: [(&str, bool); 8] = [
     ("trustd", true),
     ("udevd", true),
 ];
-/// What may be started and restarted over the API; nothing here may be stopped.
+/// The only service that may be started and restarted over the API. No lab service may be stopped.
 const KUBELET: &str = "kubelet";
 
-/// What a machine is doing: the names and numbers are those of the resource `MachineStatus`.
+/// The stage of a machine, with the names and numbers of the `MachineStatus` resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum LabMachineStage {
     Booting = 1,
     Running = 4,
     Rebooting = 5,
     Resetting = 7,
 }
 
-impl Stage {
+impl LabMachineStage {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Booting => "booting",
@@ -42,14 +42,14 @@ impl Stage {
         }
     }
 
-    fn is_going_down(self) -> bool {
+    fn is_shutting_down(self) -> bool {
         matches!(self, Self::Rebooting | Self::Resetting)
     }
 }
 
-/// Why Talos does not carry out an order; in its own words.
+/// Why Talos rejects a service request, with Talos's own messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum ServiceRequestError {
     #[error("service {0:?} not defined")]
     NotDefined(String),
     #[error("service {0:?} doesn't support {1} operation via API")]
@@ -58,142 +58,150 @@ pub(super) enum Refusal {
 
 /// All services of a node.
 #[derive(Debug)]
-pub(super) struct Services {
-    all: Vec<Service>,
-    stage: watch::Sender<Stage>,
+pub(super) struct NodeServices {
+    services: Vec<SupervisedService>,
+    stage: watch::Sender<LabMachineStage>,
 }
 
-impl Services {
-    /// The machine's boot: starts these beside Talos's own. It ends when every one of them was up once.
-    pub(super) fn boot(parts: Vec<Service>) -> std::sync::Arc<Self> {
-        let of_talos = OF_TALOS.map(|(id, has_health)| Service::of_talos(id, has_health));
-        let mut all: Vec<Service> = parts.into_iter().chain(of_talos).collect();
-        all.sort_by_key(|service| service.id);
-        all.iter().for_each(Service::start);
-        let services = std::sync::Arc::new(Self { all, stage: watch::Sender::new(Stage::Booting) });
-        let own = std::sync::Arc::clone(&services);
+impl NodeServices {
+    /// Boots the machine: starts these services and the stub services. The boot ends once each has been up.
+    pub(super) fn boot(processes: Vec<SupervisedService>) -> std::sync::Arc<Self> {
+        let stubs = STUB_SERVICES.map(|(id, has_health)| SupervisedService::stub(id, has_health));
+        let mut sorted: Vec<SupervisedService> = processes.into_iter().chain(stubs).collect();
+        sorted.sort_by_key(|service| service.id);
+        sorted.iter().for_each(SupervisedService::start);
+        let services =
+            std::sync::Arc::new(Self { services: sorted, stage: watch::Sender::new(LabMachineStage::Booting) });
+        let booting = std::sync::Arc::clone(&services);
         tokio::spawn(async move {
-            for service in &own.all {
-                service.until_up().await;
+            for service in &booting.services {
+                service.wait_until_up().await;
             }
-            own.turn(Stage::Booting, Stage::Running);
+            booting.transition(LabMachineStage::Booting, LabMachineStage::Running);
         });
         services
     }
 
-    /// In the order of their names, as Talos lists them.
-    pub(super) fn all(&self) -> &[Service] {
-        &self.all
+    /// Returns the services sorted by name, as Talos lists them.
+    pub(super) fn list(&self) -> &[SupervisedService] {
+        &self.services
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(super) fn stage(&self) -> LabMachineStage {
         *self.stage.borrow()
     }
 
-    /// The machine goes down for this; the stage that it was in.
-    pub(super) fn go_down(&self, stage: Stage) -> Stage {
+    /// Enters a shutdown stage, and returns the previous stage.
+    pub(super) fn begin_shutdown(&self, stage: LabMachineStage) -> LabMachineStage {
         self.stage.send_replace(stage)
     }
 
-    /// Changes the stage, where it is still the one expected.
-    pub(super) fn turn(&self, from: Stage, to: Stage) {
+    /// Changes the stage to `to` if it is still `from`.
+    pub(super) fn transition(&self, from: LabMachineStage, to: LabMachineStage) {
         self.stage.send_if_modified(|stage| {
-            let turns = *stage == from;
-            if turns {
+            let matches = *stage == from;
+            if matches {
                 *stage = to;
             }
-            turns
+            matches
         });
     }
 
-    /// Starts a service; one that is looked after is left alone.
-    pub(super) fn start(&self, id: &str) -> Result<(), Refusal> {
+    /// Starts a service, unless it is already supervised.
+    pub(super) fn start(&self, id: &str) -> Result<(), ServiceRequestError> {
         let service = self.find(id)?;
-        if service.told().looked_after {
+        if service.status().supervised {
             return Ok(());
         }
-        allowed(id, "start")?;
-        if !self.stage().is_going_down() {
+        check_api_support(id, "start")?;
+        if !self.stage().is_shutting_down() {
             service.start();
         }
         Ok(())
     }
 
-    /// Refused for every service that runs: Talos has only extensions stopped over the API.
-    pub(super) fn stop(&self, id: &str) -> Result<(), Refusal> {
-        let runs = self.find(id)?.told().looked_after;
-        if runs { Err(Refusal::Unsupported(id.to_owned(), "stop")) } else { Ok(()) }
+    /// Fails for every running service: Talos allows only extensions to be stopped over the API.
+    pub(super) fn stop(&self, id: &str) -> Result<(), ServiceRequestError> {
+        let is_running = self.find(id)?.status().supervised;
+        if is_running { Err(ServiceRequestError::Unsupported(id.to_owned(), "stop")) } else { Ok(()) }
     }
 
-    /// Stops a service, waits for its end, and starts it. Dropped in between, it does not start it.
-    pub(super) async fn restart(&self, id: &str) -> Result<(), Refusal> {
+    /// Stops a service, waits for it to exit, and starts it. If the future is dropped in between, the service stays
+    /// stopped.
+    pub(super) async fn restart(&self, id: &str) -> Result<(), ServiceRequestError> {
         let service = self.find(id)?;
-        if !service.told().looked_after {
+        if !service.status().supervised {
             return self.start(id);
         }
-        allowed(id, "restart")?;
-        if !self.stage().is_going_down() {
+        check_api_support(id, "restart")?;
+        if !self.stage().is_shutting_down() {
             service.stop().await;
         }
-        if !self.stage().is_going_down() {
+        if !self.stage().is_shutting_down() {
             service.start();
         }
         Ok(())
     }
 
-    fn find(&self, id: &str) -> Result<&Service, Refusal> {
-        self.all.iter().find(|service| service.id == id).ok_or_else(|| Refusal::NotDefined(id.to_owned()))
+    fn find(&self, id: &str) -> Result<&SupervisedService, ServiceRequestError> {
+        self.services
+            .iter()
+            .find(|service| service.id == id)
+            .ok_or_else(|| ServiceRequestError::NotDefined(id.to_owned()))
     }
 }
 
-fn allowed(id: &str, order: &'static str) -> Result<(), Refusal> {
-    if id == KUBELET { Ok(()) } else { Err(Refusal::Unsupported(id.to_owned(), order)) }
+fn check_api_support(id: &str, operation: &'static str) -> Result<(), ServiceRequestError> {
+    if id == KUBELET { Ok(()) } else { Err(ServiceRequestError::Unsupported(id.to_owned(), operation)) }
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::super::supervise::tests::Script;
+    use super::super::supervise::tests::ScriptService;
     use super::*;
 
     #[tokio::test]
     async fn a_restart_whose_caller_goes_away_leaves_the_service_finished() {
-        let script = Script::new("restart", "trap 'sleep 0.5; exit 0' TERM; echo; while :; do sleep 0.01; done");
-        let services = Services::boot(vec![script.service.clone()]);
-        script.until_it_speaks().await;
+        let script = ScriptService::new("restart", "trap 'sleep 0.5; exit 0' TERM; echo; while :; do sleep 0.01; done");
+        let services = NodeServices::boot(vec![script.service.clone()]);
+        script.wait_for_output().await;
         assert!(tokio::time::timeout(Duration::from_millis(100), services.restart(KUBELET)).await.is_err());
-        script.until("Finished").await;
+        script.wait_for_state("Finished").await;
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(script.service.told().state, "Finished", "nobody starts it");
-        // A restart of what does not run is a start.
+        assert_eq!(script.service.status().state, "Finished", "nobody starts it");
+        // Restarting a stopped service starts it.
         services.restart(KUBELET).await.unwrap();
-        script.until("Running").await;
+        script.wait_for_state("Running").await;
         services.restart(KUBELET).await.unwrap();
-        script.until("Running").await;
+        script.wait_for_state("Running").await;
         script.service.stop().await;
     }
 
     #[tokio::test]
-    async fn talos_says_no_in_its_own_words() {
-        let script = Script::new("refusals", "exec sleep 600");
-        let services = Services::boot(vec![script.service.clone()]);
-        script.until("Running").await;
-        let said = |refusal: Result<(), Refusal>| refusal.unwrap_err().to_string();
-        assert_eq!(said(services.stop(KUBELET)), r#"service "kubelet" doesn't support stop operation via API"#);
-        assert_eq!(said(services.restart("apid").await), r#"service "apid" doesn't support restart operation via API"#);
-        assert_eq!(said(services.start("x")), r#"service "x" not defined"#);
+    async fn rejects_requests_with_talos_messages() {
+        let script = ScriptService::new("refusals", "exec sleep 600");
+        let services = NodeServices::boot(vec![script.service.clone()]);
+        script.wait_for_state("Running").await;
+        let message = |result: Result<(), ServiceRequestError>| result.unwrap_err().to_string();
+        assert_eq!(message(services.stop(KUBELET)), r#"service "kubelet" doesn't support stop operation via API"#);
+        assert_eq!(
+            message(services.restart("apid").await),
+            r#"service "apid" doesn't support restart operation via API"#
+        );
+        assert_eq!(message(services.start("x")), r#"service "x" not defined"#);
         assert_eq!(services.start("apid"), Ok(()), "what runs is left alone");
-        let names: Vec<&str> = services.all().iter().map(|service| service.id).collect();
+        let names: Vec<&str> = services.list().iter().map(|service| service.id).collect();
         let expected =
             ["apid", "auditd", "containerd", "dashboard", "kubelet", "machined", "syslogd", "trustd", "udevd"];
         assert_eq!(names, expected);
 
-        services.go_down(Stage::Rebooting);
+        services.begin_shutdown(LabMachineStage::Rebooting);
         services.restart(KUBELET).await.unwrap();
-        assert_eq!(script.service.told().state, "Running", "a machine that goes down restarts nothing");
+        assert_eq!(script.service.status().state, "Running", "a machine that goes down restarts nothing");
         script.service.stop().await;
         services.start(KUBELET).unwrap();
-        assert_eq!(script.service.told().state, "Finished");
+        assert_eq!(script.service.status().state, "Finished");
     }
 }

@@ -1,9 +1,9 @@
-//! One service of a node, run as Talos runs it.
+//! Supervises one service of a node, as Talos does.
 //!
-//! Started, it waits for what must come first, prepares, and runs its program; a program that ends is started again 5 s
-//! later, for ever. Stopped, it is `Finished` for good: nothing but a call or the machine's next boot starts it again.
-//! Each service has a task of its own, which alone starts and ends the program; others read what it tells. States and
-//! texts are Talos's (internal/app/machined/pkg/system). Left out: volumes, and services that end by themselves.
+//! A started service waits for its dependency, prepares, and runs its process. A process that exits is restarted 5 s
+//! later, forever. A stopped service stays `Finished` until an API call or the next boot starts it. Each service has
+//! its own task, which alone starts and stops the process; other code only reads its status. States and messages are
+//! Talos's (internal/app/machined/pkg/system). Does not simulate volumes or one-shot services.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,312 +19,320 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::calls::now_ms;
-use super::health::Health;
+use super::health::ServiceHealthCheck;
 
-/// How long after its end a service's program is started again.
-const RESTART_AFTER: Duration = Duration::from_secs(5);
-/// How long a program may take to end by itself.
+/// The delay before a process that exited is restarted.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
+/// How long a process has to exit after SIGTERM.
 const TERM_GRACE: Duration = Duration::from_secs(10);
-/// The most events that a service remembers; Talos keeps as many.
+/// The maximum number of events kept per service, as in Talos.
 const EVENTS_MAX: usize = 64;
 
-/// One line of a service's history.
+/// One entry in a service's history.
 #[derive(Clone, Debug)]
-pub(super) struct Event {
+pub(super) struct ServiceHistoryEvent {
     pub(super) at_ms: u64,
     pub(super) state: &'static str,
-    pub(super) text: String,
+    pub(super) message: String,
 }
 
-/// What a service tells about itself.
+/// The current status of a service.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Told {
+pub(super) struct SupervisedStatus {
     pub(super) state: &'static str,
-    pub(super) events: VecDeque<Event>,
-    /// None until it was asked for the first time, and of a service that Talos does not ask.
+    pub(super) events: VecDeque<ServiceHistoryEvent>,
+    /// `None` before the first check, and for a service without a health check.
     pub(super) healthy: Option<bool>,
-    pub(super) health_text: String,
+    pub(super) health_message: String,
     pub(super) health_changed_ms: u64,
-    /// From its start to its end, in whatever state between the two.
-    pub(super) looked_after: bool,
-    /// It was told to end.
+    /// True from the service's start until it has finished, whatever its state in between.
+    pub(super) supervised: bool,
+    /// Whether a stop has been requested.
     stopping: bool,
 }
 
 /// How to run a service.
 #[derive(Debug)]
-pub(super) struct Plan {
-    /// The command line.
-    pub(super) line: Vec<String>,
-    pub(super) runner: Runner,
-    /// Where its output goes, appended.
+pub(super) struct ServiceDefinition {
+    pub(super) command: Vec<String>,
+    pub(super) runner: ServiceRunner,
+    /// The file that the service's output is appended to.
     pub(super) log: PathBuf,
-    pub(super) health: Health,
-    /// Has to be up before each start.
-    pub(super) after: Option<Service>,
-    /// Run once, successfully, before the first start.
-    pub(super) first: Option<Vec<String>>,
+    pub(super) health: ServiceHealthCheck,
+    /// A service that must be up before each start.
+    pub(super) depends_on: Option<SupervisedService>,
+    /// A command that must succeed once before the first start.
+    pub(super) pre_start: Option<Vec<String>>,
     pub(super) prepared: OnceCell<()>,
 }
 
-/// What Talos runs a program in: its words differ.
+/// How Talos runs a service's process, which determines its event messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Runner {
+pub(super) enum ServiceRunner {
     /// A container of Talos's own containerd.
     Container,
     /// A process beside machined.
     Process,
 }
 
-/// A service from outside: to start, to stop, to look at.
+/// A handle to start, stop and inspect a service.
 #[derive(Clone, Debug)]
-pub(super) struct Service {
+pub(super) struct SupervisedService {
     pub(super) id: &'static str,
-    /// None for a part of Talos itself, which the lab has no program for: it lives while machined does.
-    plan: Option<Arc<Plan>>,
-    told: Arc<watch::Sender<Told>>,
+    /// `None` for a stub of one of Talos's own services, which has no process and runs as long as machined does.
+    definition: Option<Arc<ServiceDefinition>>,
+    status: Arc<watch::Sender<SupervisedStatus>>,
 }
 
-impl Service {
+impl SupervisedService {
     /// A service that has not been started.
-    pub(super) fn new(id: &'static str, plan: Plan) -> Self {
-        let told = Told { state: "Initialized", ..Told::default() };
-        Self { id, plan: Some(Arc::new(plan)), told: Arc::new(watch::Sender::new(told)) }
+    pub(super) fn new(id: &'static str, definition: ServiceDefinition) -> Self {
+        let status = SupervisedStatus { state: "Initialized", ..SupervisedStatus::default() };
+        Self { id, definition: Some(Arc::new(definition)), status: Arc::new(watch::Sender::new(status)) }
     }
 
-    /// A part of Talos itself, which runs.
-    pub(super) fn of_talos(id: &'static str, has_health: bool) -> Self {
-        let mut told = Told { looked_after: true, ..Told::default() };
-        told.say("Starting", "Starting service".to_owned());
-        told.say("Running", "Service started as goroutine".to_owned());
+    /// Creates a running stub for one of Talos's own services.
+    pub(super) fn stub(id: &'static str, has_health: bool) -> Self {
+        let mut status = SupervisedStatus { supervised: true, ..SupervisedStatus::default() };
+        status.record_event("Starting", "Starting service".to_owned());
+        status.record_event("Running", "Service started as goroutine".to_owned());
         if has_health {
-            told.judge(true, String::new());
+            status.record_health(true, String::new());
         }
-        Self { id, plan: None, told: Arc::new(watch::Sender::new(told)) }
+        Self { id, definition: None, status: Arc::new(watch::Sender::new(status)) }
     }
 
-    /// What it tells at this moment.
-    pub(super) fn told(&self) -> Told {
-        self.told.borrow().clone()
+    /// Returns a snapshot of the service's status.
+    pub(super) fn status(&self) -> SupervisedStatus {
+        self.status.borrow().clone()
     }
 
-    /// Has it looked after, unless it is; returns when it is begun, not when it runs.
+    /// Starts supervising the service, unless it is already supervised. Does not wait until it runs.
     pub(super) fn start(&self) {
-        let Some(plan) = self.plan.clone() else { return };
-        let begun = self.told.send_if_modified(|told| {
-            let begun = !told.looked_after;
-            if begun {
-                (told.looked_after, told.stopping) = (true, false);
-                told.say("Starting", "Starting service".to_owned());
+        let Some(definition) = self.definition.clone() else { return };
+        let started = self.status.send_if_modified(|status| {
+            let started = !status.supervised;
+            if started {
+                (status.supervised, status.stopping) = (true, false);
+                status.record_event("Starting", "Starting service".to_owned());
             }
-            begun
+            started
         });
-        if begun {
-            let own = self.clone();
+        if started {
+            let service = self.clone();
             tokio::spawn(async move {
-                own.run(&plan).await;
-                own.told.send_modify(|told| {
-                    told.looked_after = false;
-                    told.say("Finished", "Service finished successfully".to_owned());
+                service.run(&definition).await;
+                service.status.send_modify(|status| {
+                    status.supervised = false;
+                    status.record_event("Finished", "Service finished successfully".to_owned());
                 });
             });
         }
     }
 
-    /// Has it end, and waits for that. Who does not wait has it end all the same.
+    /// Stops the service and waits until it has finished. The stop continues if the future is dropped.
     pub(super) async fn stop(&self) {
-        self.told.send_modify(|told| told.stopping = true);
-        self.until(|told| !told.looked_after).await;
+        self.status.send_modify(|status| status.stopping = true);
+        self.wait_for(|status| !status.supervised).await;
     }
 
-    /// Returns when it runs and is healthy, as far as Talos asks.
-    pub(super) async fn until_up(&self) {
-        let asked = self.plan.is_some();
-        self.until(|told| told.state == "Running" && (!asked || told.healthy == Some(true))).await;
+    /// Waits until the service runs and, if it has a health check, is healthy.
+    pub(super) async fn wait_until_up(&self) {
+        let has_health_check = self.definition.is_some();
+        self.wait_for(|status| status.state == "Running" && (!has_health_check || status.healthy == Some(true))).await;
     }
 
-    async fn until(&self, holds: impl FnMut(&Told) -> bool) {
-        // It cannot fail: the sender is ours.
-        let _ = self.told.subscribe().wait_for(holds).await;
+    async fn wait_for(&self, predicate: impl FnMut(&SupervisedStatus) -> bool) {
+        // Cannot fail, because `self` owns the sender.
+        let _ = self.status.subscribe().wait_for(predicate).await;
     }
 
-    async fn run(&self, plan: &Plan) {
+    async fn run(&self, definition: &ServiceDefinition) {
         tokio::select! {
             biased;
-            () = self.until(|told| told.stopping) => return,
-            () = self.prepare(plan) => {}
+            () = self.wait_for(|status| status.stopping) => return,
+            () = self.prepare(definition) => {}
         }
         tokio::select! {
-            () = self.keep(plan) => {}
-            never = self.watch(&plan.health) => match never {}
+            () = self.supervise(definition) => {}
+            never = self.check_health_forever(&definition.health) => match never {}
         }
     }
 
-    async fn prepare(&self, plan: &Plan) {
-        if let Some(other) = &plan.after {
-            self.say("Waiting", format!("Waiting for service {:?} to be \"up\"", other.id));
-            other.until_up().await;
+    async fn prepare(&self, definition: &ServiceDefinition) {
+        if let Some(dependency) = &definition.depends_on {
+            self.record_event("Waiting", format!("Waiting for service {:?} to be \"up\"", dependency.id));
+            dependency.wait_until_up().await;
         }
-        self.say("Preparing", "Running pre state".to_owned());
-        if let Some(line) = &plan.first {
-            plan.prepared.get_or_init(|| self.until_succeeded(line)).await;
+        self.record_event("Preparing", "Running pre state".to_owned());
+        if let Some(command_line) = &definition.pre_start {
+            definition.prepared.get_or_init(|| self.run_until_success(command_line)).await;
         }
-        self.say("Preparing", "Creating service runner".to_owned());
+        self.record_event("Preparing", "Creating service runner".to_owned());
     }
 
-    async fn until_succeeded(&self, line: &[String]) {
-        let Some((program, arguments)) = line.split_first() else { return };
+    async fn run_until_success(&self, command_line: &[String]) {
+        let Some((binary, arguments)) = command_line.split_first() else { return };
         loop {
-            let mut command = Command::new(program);
-            let said = match command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await {
+            let mut command = Command::new(binary);
+            let error = match command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await {
                 Ok(output) if output.status.success() => return,
                 Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
                 Err(e) => e.to_string(),
             };
-            self.say("Preparing", format!("{program} failed: {said}"));
-            tokio::time::sleep(RESTART_AFTER).await;
+            self.record_event("Preparing", format!("{binary} failed: {error}"));
+            tokio::time::sleep(RESTART_DELAY).await;
         }
     }
 
-    /// Keeps its program running until it is told to end.
-    async fn keep(&self, plan: &Plan) {
+    /// Keeps the process running until a stop is requested.
+    async fn supervise(&self, definition: &ServiceDefinition) {
         loop {
-            let ended = match begin(plan) {
-                Ok(child) => match self.attend(plan, child).await {
-                    Some(ended) => ended,
+            let exit = match spawn_process(definition) {
+                Ok(child) => match self.wait_or_stop(definition, child).await {
+                    Some(exit) => exit,
                     None => return,
                 },
                 Err(e) => Err(format!("error starting process: {e}")),
             };
-            let runner = plan.runner.name(self.id, &plan.line);
-            let text = match ended {
+            let runner = definition.runner.name(self.id, &definition.command);
+            let message = match exit {
                 Ok(()) => format!("Runner {runner} exited without error, going to restart it"),
-                Err(why) => format!("Error running {runner}, going to restart forever: {why}"),
+                Err(reason) => format!("Error running {runner}, going to restart forever: {reason}"),
             };
-            self.tell("Waiting", text);
+            self.record_process_event("Waiting", message);
             tokio::select! {
-                () = self.until(|told| told.stopping) => {
-                    self.tell("Stopping", "Aborting restart sequence".to_owned());
+                () = self.wait_for(|status| status.stopping) => {
+                    self.record_process_event("Stopping", "Aborting restart sequence".to_owned());
                     return;
                 }
-                () = tokio::time::sleep(RESTART_AFTER) => {}
+                () = tokio::time::sleep(RESTART_DELAY) => {}
             }
         }
     }
 
-    /// Stays until the program ended: how, or none where that was wanted.
-    async fn attend(&self, plan: &Plan, mut child: Child) -> Option<Result<(), String>> {
+    /// Waits for the process to exit and returns its result, or `None` if a stop was requested.
+    async fn wait_or_stop(&self, definition: &ServiceDefinition, mut child: Child) -> Option<Result<(), String>> {
         let pid = child.id().unwrap_or_default();
-        self.tell("Running", plan.runner.started(self.id, &plan.line, pid));
+        self.record_process_event("Running", definition.runner.started_message(self.id, &definition.command, pid));
         tokio::select! {
-            ended = child.wait() => return Some(ended.map_err(|e| e.to_string()).and_then(said)),
-            () = self.until(|told| told.stopping) => {}
+            exit = child.wait() => return Some(exit.map_err(|e| e.to_string()).and_then(exit_result)),
+            () = self.wait_for(|status| status.stopping) => {}
         }
-        self.tell("Stopping", plan.runner.sending("SIGTERM", self.id, &plan.line, pid));
+        self.record_process_event(
+            "Stopping",
+            definition.runner.signal_message("SIGTERM", self.id, &definition.command, pid),
+        );
         if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
             // A process that is gone needs no signal.
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
         if tokio::time::timeout(TERM_GRACE, child.wait()).await.is_err() {
-            self.tell("Stopping", plan.runner.sending("SIGKILL", self.id, &plan.line, pid));
+            self.record_process_event(
+                "Stopping",
+                definition.runner.signal_message("SIGKILL", self.id, &definition.command, pid),
+            );
             let _ = child.kill().await;
         }
         None
     }
 
-    /// Asks for its health as long as it is kept running.
-    async fn watch(&self, health: &Health) -> Infallible {
-        self.told.send_modify(|told| {
-            told.healthy = None;
-            "Unknown".clone_into(&mut told.health_text);
-            told.health_changed_ms = now_ms();
+    /// Runs the health check periodically while the service is supervised.
+    async fn check_health_forever(&self, health: &ServiceHealthCheck) -> Infallible {
+        self.status.send_modify(|status| {
+            status.healthy = None;
+            "Unknown".clone_into(&mut status.health_message);
+            status.health_changed_ms = now_ms();
         });
-        let pace = health.pace();
-        tokio::time::sleep(pace.first_after).await;
-        let mut rounds = tokio::time::interval(pace.every);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let schedule = health.schedule();
+        tokio::time::sleep(schedule.initial_delay).await;
+        let mut interval = tokio::time::interval(schedule.period);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
-            rounds.tick().await;
-            let found = health.ask().await;
-            self.told.send_modify(|told| told.judge(found.is_ok(), found.err().unwrap_or_default()));
+            interval.tick().await;
+            let result = health.check().await;
+            self.status.send_modify(|status| status.record_health(result.is_ok(), result.err().unwrap_or_default()));
         }
     }
 
-    fn say(&self, state: &'static str, text: String) {
-        self.told.send_modify(|told| told.say(state, text));
+    fn record_event(&self, state: &'static str, message: String) {
+        self.status.send_modify(|status| status.record_event(state, message));
     }
 
-    /// The same of its program: what does not run is not healthy.
-    fn tell(&self, state: &'static str, text: String) {
-        self.told.send_modify(|told| {
-            told.say(state, text);
+    /// Records an event of the process. A service that is not running is marked unhealthy.
+    fn record_process_event(&self, state: &'static str, message: String) {
+        self.status.send_modify(|status| {
+            status.record_event(state, message);
             if state != "Running" {
-                told.judge(false, "service not running".to_owned());
+                status.record_health(false, "service not running".to_owned());
             }
         });
     }
 }
 
-impl Told {
-    fn say(&mut self, state: &'static str, text: String) {
+impl SupervisedStatus {
+    fn record_event(&mut self, state: &'static str, message: String) {
         if self.events.len() == EVENTS_MAX {
             self.events.pop_front();
         }
         self.state = state;
-        self.events.push_back(Event { at_ms: now_ms(), state, text });
+        self.events.push_back(ServiceHistoryEvent { at_ms: now_ms(), state, message });
     }
 
-    /// An event tells of a change, and of one while it runs alone.
-    fn judge(&mut self, healthy: bool, text: String) {
+    /// Records a health check result. Adds an event only if the health changed while the service is running.
+    fn record_health(&mut self, healthy: bool, message: String) {
         if self.healthy != Some(healthy) {
             self.healthy = Some(healthy);
             self.health_changed_ms = now_ms();
             if self.state == "Running" {
-                let event =
-                    if healthy { "Health check successful".to_owned() } else { format!("Health check failed: {text}") };
-                self.say("Running", event);
+                let event = if healthy {
+                    "Health check successful".to_owned()
+                } else {
+                    format!("Health check failed: {message}")
+                };
+                self.record_event("Running", event);
             }
         }
-        self.health_text = text;
+        self.health_message = message;
     }
 }
 
-impl Runner {
-    fn name(self, id: &str, line: &[String]) -> String {
+impl ServiceRunner {
+    fn name(self, id: &str, command_line: &[String]) -> String {
         match self {
             Self::Container => format!("Containerd({id})"),
-            Self::Process => format!("Process([{}])", quoted(line)),
+            Self::Process => format!("Process([{}])", quote_args(command_line)),
         }
     }
 
-    fn started(self, id: &str, line: &[String], pid: u32) -> String {
+    fn started_message(self, id: &str, command_line: &[String], pid: u32) -> String {
         match self {
             Self::Container => format!("Started task {id} (PID {pid}) for container {id}"),
-            Self::Process => format!("Process {} started with PID {pid}", self.name(id, line)),
+            Self::Process => format!("Process {} started with PID {pid}", self.name(id, command_line)),
         }
     }
 
-    fn sending(self, signal: &str, id: &str, line: &[String], pid: u32) -> String {
+    fn signal_message(self, signal: &str, id: &str, command_line: &[String], pid: u32) -> String {
         match self {
             Self::Container => format!("Sending {signal} to task {id} (PID {pid}, container {id})"),
-            Self::Process => format!("Sending {signal} to {}", self.name(id, line)),
+            Self::Process => format!("Sending {signal} to {}", self.name(id, command_line)),
         }
     }
 }
 
-/// As Go writes a list of texts.
-fn quoted(line: &[String]) -> String {
-    line.iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(" ")
+/// Formats a list of strings as Go does.
+fn quote_args(command_line: &[String]) -> String {
+    command_line.iter().map(|argument| format!("{argument:?}")).collect::<Vec<_>>().join(" ")
 }
 
-fn begin(plan: &Plan) -> std::io::Result<Child> {
-    let log = std::fs::OpenOptions::new().create(true).append(true).open(&plan.log)?;
-    let other = log.try_clone()?;
-    let (program, arguments) = plan.line.split_first().ok_or(std::io::ErrorKind::InvalidInput)?;
-    Command::new(program).args(arguments).stdin(Stdio::null()).stdout(log).stderr(other).spawn()
+fn spawn_process(definition: &ServiceDefinition) -> std::io::Result<Child> {
+    let log = std::fs::OpenOptions::new().create(true).append(true).open(&definition.log)?;
+    let stderr_log = log.try_clone()?;
+    let (binary, arguments) = definition.command.split_first().ok_or(std::io::ErrorKind::InvalidInput)?;
+    Command::new(binary).args(arguments).stdin(Stdio::null()).stdout(log).stderr(stderr_log).spawn()
 }
 
-fn said(status: ExitStatus) -> Result<(), String> {
+fn exit_result(status: ExitStatus) -> Result<(), String> {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
@@ -338,85 +346,88 @@ fn said(status: ExitStatus) -> Result<(), String> {
 pub(super) mod tests {
     use super::*;
 
-    /// A kubelet that is a shell script.
-    pub(in super::super) struct Script {
-        pub(in super::super) service: Service,
+    /// A kubelet service that runs a shell script.
+    pub(in super::super) struct ScriptService {
+        pub(in super::super) service: SupervisedService,
         log: PathBuf,
     }
 
-    impl Script {
-        pub(in super::super) fn new(name: &str, text: &str) -> Script {
+    impl ScriptService {
+        pub(in super::super) fn new(name: &str, text: &str) -> ScriptService {
             let log = std::env::temp_dir().join(format!("defib-lab-{name}-{}", std::process::id()));
             let _ = std::fs::remove_file(&log);
-            let plan = Plan {
-                line: ["sh", "-c", text].map(str::to_owned).to_vec(),
-                runner: Runner::Container,
+            let definition = ServiceDefinition {
+                command: ["sh", "-c", text].map(str::to_owned).to_vec(),
+                runner: ServiceRunner::Container,
                 log: log.clone(),
-                health: Health::Kubelet(([127, 0, 0, 1], 1).into()),
-                after: None,
-                first: None,
+                health: ServiceHealthCheck::Kubelet(([127, 0, 0, 1], 1).into()),
+                depends_on: None,
+                pre_start: None,
                 prepared: OnceCell::new(),
             };
-            Script { service: Service::new("kubelet", plan), log }
+            ScriptService { service: SupervisedService::new("kubelet", definition), log }
         }
 
-        pub(in super::super) async fn until(&self, state: &str) {
-            self.service.until(|told| told.state == state).await;
+        pub(in super::super) async fn wait_for_state(&self, state: &str) {
+            self.service.wait_for(|status| status.state == state).await;
         }
 
-        /// Until it wrote something: its traps are set then.
-        pub(in super::super) async fn until_it_speaks(&self) {
+        /// Waits until the script has written output, by which time its traps are set.
+        pub(in super::super) async fn wait_for_output(&self) {
             while std::fs::metadata(&self.log).map_or(0, |log| log.len()) == 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
     }
 
-    impl Drop for Script {
+    impl Drop for ScriptService {
         fn drop(&mut self) {
             let _ = std::fs::remove_file(&self.log);
         }
     }
 
     #[tokio::test]
-    async fn it_goes_through_the_states_that_talos_tells() {
-        let script = Script::new("states", "exec sleep 600");
+    async fn reports_the_same_states_as_talos() {
+        let script = ScriptService::new("states", "exec sleep 600");
         let service = &script.service;
-        assert_eq!(service.told().state, "Initialized");
+        assert_eq!(service.status().state, "Initialized");
         service.start();
-        assert_eq!(service.told().state, "Starting", "who starts it does not wait until it runs");
-        script.until("Running").await;
+        assert_eq!(service.status().state, "Starting", "who starts it does not wait until it runs");
+        script.wait_for_state("Running").await;
         service.stop().await;
-        let told = service.told();
-        let mut states: Vec<_> = told.events.iter().map(|event| event.state).collect();
+        let status = service.status();
+        let mut states: Vec<_> = status.events.iter().map(|event| event.state).collect();
         states.dedup();
         assert_eq!(states, ["Starting", "Preparing", "Running", "Stopping", "Finished"]);
-        assert!(!told.looked_after && told.healthy == Some(false), "{told:?}");
-        assert_eq!(told.health_text, "service not running");
+        assert!(!status.supervised && status.healthy == Some(false), "{status:?}");
+        assert_eq!(status.health_message, "service not running");
     }
 
     #[tokio::test]
-    async fn a_stop_goes_through_though_nobody_waits_for_it() {
-        // It ends only by SIGKILL, after the grace.
-        let script = Script::new("stubborn", "trap '' TERM; echo; while :; do sleep 0.1; done");
+    async fn stop_completes_without_a_waiter() {
+        // The script exits only on SIGKILL, after the grace period.
+        let script = ScriptService::new("stubborn", "trap '' TERM; echo; while :; do sleep 0.1; done");
         let service = &script.service;
         service.start();
-        script.until_it_speaks().await;
+        script.wait_for_output().await;
         assert!(tokio::time::timeout(Duration::from_millis(200), service.stop()).await.is_err());
-        assert_eq!(service.told().state, "Stopping");
+        assert_eq!(service.status().state, "Stopping");
         service.start();
-        assert_eq!(service.told().state, "Stopping", "it is looked after until it ended");
-        script.until("Finished").await;
-        let told = service.told();
-        assert!(told.events.iter().any(|event| event.text.starts_with("Sending SIGKILL to task kubelet")), "{told:?}");
+        assert_eq!(service.status().state, "Stopping", "it is looked after until it ended");
+        script.wait_for_state("Finished").await;
+        let status = service.status();
+        assert!(
+            status.events.iter().any(|event| event.message.starts_with("Sending SIGKILL to task kubelet")),
+            "{status:?}"
+        );
     }
 
     #[test]
-    fn as_many_events_are_kept_as_talos_keeps() {
-        let mut told = Told::default();
-        for at in 0..1_000 {
-            told.say("Waiting", at.to_string());
+    fn keeps_as_many_events_as_talos() {
+        let mut status = SupervisedStatus::default();
+        for index in 0..1_000 {
+            status.record_event("Waiting", index.to_string());
         }
-        assert_eq!((told.events.len(), told.events[63].text.as_str()), (64, "999"));
+        assert_eq!((status.events.len(), status.events[63].message.as_str()), (64, "999"));
     }
 }

@@ -1,34 +1,33 @@
-//! The container runtime of a node: everything of its own in the node's folder, and a CNI network that is loopback
-//! alone.
+//! A node's container runtime, with all its state in the node's directory and a loopback-only CNI network.
 //!
-//! Static pods use the node's network, so no other is needed; but a runtime that reports *no* network makes each
-//! kubelet restart take ten times as long.
+//! Static pods use the host network, so no other is needed. But a runtime that reports *no* network makes each kubelet
+//! restart take ten times as long.
 
 use std::path::{Path, PathBuf};
 
-use super::{FilesError, image, put};
-use crate::layout::{Layout, Node};
+use super::{NodeFileError, image, write_file};
+use crate::layout::{LabLayout, LabNode};
 
-/// Its command line, the program first.
-pub(crate) fn command(layout: &Layout, node: Node) -> Vec<String> {
-    vec!["containerd".to_owned(), "--config".to_owned(), config(layout, node).display().to_string()]
+/// Returns containerd's command line, starting with the binary.
+pub(crate) fn command(layout: &LabLayout, node: LabNode) -> Vec<String> {
+    vec!["containerd".to_owned(), "--config".to_owned(), config_path(layout, node).display().to_string()]
 }
 
 /// The command line that imports the lab's image into the running runtime.
-pub(crate) fn import_command(layout: &Layout, node: Node) -> Vec<String> {
+pub(crate) fn import_command(layout: &LabLayout, node: LabNode) -> Vec<String> {
     let socket = layout.containerd_socket(node).display().to_string();
     let image = layout.image().display().to_string();
     ["ctr", "--address", &socket, "--namespace", "k8s.io", "images", "import", &image].map(str::to_owned).to_vec()
 }
 
-fn config(layout: &Layout, node: Node) -> PathBuf {
+fn config_path(layout: &LabLayout, node: LabNode) -> PathBuf {
     layout.node(node).join("containerd.toml")
 }
 
-pub(super) fn write(layout: &Layout, node: Node, cni: &Path) -> Result<(), FilesError> {
-    let folder = layout.node(node);
+pub(super) fn write_config(layout: &LabLayout, node: LabNode, cni_dir: &Path) -> Result<(), NodeFileError> {
+    let node_dir = layout.node(node);
     let network = r#"{"cniVersion":"0.4.0","name":"lab","plugins":[{"type":"loopback"}]}"#;
-    put(&folder.join("cni/lab.conflist"), network)?;
+    write_file(&node_dir.join("cni/lab.conflist"), network)?;
     let text = format!(
         "version = 2
 root = \"{folder}/containerd\"
@@ -49,10 +48,10 @@ runtime_type = \"io.containerd.runc.v2\"
 [plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.runc.options]
 Root = \"{folder}/runc\"
 ",
-        folder = folder.display(),
+        folder = node_dir.display(),
         socket = layout.containerd_socket(node).display(),
-        sandbox = image::NAMES[0],
-        cni = cni.display(),
+        sandbox = image::IMAGE_NAMES[0],
+        cni = cni_dir.display(),
     );
-    put(&config(layout, node), &text)
+    write_file(&config_path(layout, node), &text)
 }

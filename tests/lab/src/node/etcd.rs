@@ -1,40 +1,41 @@
-//! The etcd member of a node: TLS for clients and peers, metrics over plain HTTP beside it.
+//! A node's etcd member: TLS for clients and peers, and metrics over plain HTTP.
 
 use crate::join;
-use crate::layout::{ETCD_PORT, ETCD_QUOTA_BYTES, Layout, Node};
+use crate::layout::{ETCD_PORT, ETCD_QUOTA_BYTES, LabLayout, LabNode};
 
-/// Where its peers reach it.
-pub(crate) fn peer(node: Node) -> String {
+/// Returns the member's peer URL.
+pub(crate) fn peer_url(node: LabNode) -> String {
     format!("https://{}:2380", node.address())
 }
 
-/// Its command line, the program first.
-pub(crate) fn command(layout: &Layout, node: Node) -> Vec<String> {
+/// Returns etcd's command line, starting with the binary.
+pub(crate) fn command(layout: &LabLayout, node: LabNode) -> Vec<String> {
     let address = node.address();
-    let members: Vec<String> = Node::ALL.iter().map(|node| format!("{node}={}", peer(*node))).collect();
-    let authority = layout.certificate("etcd-ca");
+    let members: Vec<String> =
+        LabNode::CONTROL_PLANES.iter().map(|node| format!("{node}={}", peer_url(*node))).collect();
+    let ca = layout.certificate("etcd-ca");
     let certificate = layout.certificate(&format!("etcd-{node}"));
     let key = layout.key(&format!("etcd-{node}"));
-    let mut line = vec![layout.program("etcd").display().to_string()];
-    let mut option = |name: &str, value: String| line.push(format!("--{name}={value}"));
-    option("name", node.to_string());
-    option("data-dir", layout.node(node).join("etcd").display().to_string());
-    option("initial-cluster", members.join(","));
-    if join::is_due(layout, node) {
-        option("initial-cluster-state", "existing".to_owned());
+    let mut command_line = vec![layout.binary("etcd").display().to_string()];
+    let mut add_flag = |name: &str, value: String| command_line.push(format!("--{name}={value}"));
+    add_flag("name", node.to_string());
+    add_flag("data-dir", layout.node(node).join("etcd").display().to_string());
+    add_flag("initial-cluster", members.join(","));
+    if join::must_rejoin(layout, node) {
+        add_flag("initial-cluster-state", "existing".to_owned());
     }
-    option("listen-client-urls", format!("https://{address}:{ETCD_PORT},https://127.0.0.1:{ETCD_PORT}"));
-    option("advertise-client-urls", format!("https://{address}:{ETCD_PORT}"));
-    option("listen-peer-urls", peer(node));
-    option("initial-advertise-peer-urls", peer(node));
-    option("listen-metrics-urls", format!("http://{address}:2381"));
-    option("quota-backend-bytes", ETCD_QUOTA_BYTES.to_string());
-    option("client-cert-auth", "true".to_owned());
-    option("peer-client-cert-auth", "true".to_owned());
+    add_flag("listen-client-urls", format!("https://{address}:{ETCD_PORT},https://127.0.0.1:{ETCD_PORT}"));
+    add_flag("advertise-client-urls", format!("https://{address}:{ETCD_PORT}"));
+    add_flag("listen-peer-urls", peer_url(node));
+    add_flag("initial-advertise-peer-urls", peer_url(node));
+    add_flag("listen-metrics-urls", format!("http://{address}:2381"));
+    add_flag("quota-backend-bytes", ETCD_QUOTA_BYTES.to_string());
+    add_flag("client-cert-auth", "true".to_owned());
+    add_flag("peer-client-cert-auth", "true".to_owned());
     for prefix in ["", "peer-"] {
-        option(&format!("{prefix}trusted-ca-file"), authority.display().to_string());
-        option(&format!("{prefix}cert-file"), certificate.display().to_string());
-        option(&format!("{prefix}key-file"), key.display().to_string());
+        add_flag(&format!("{prefix}trusted-ca-file"), ca.display().to_string());
+        add_flag(&format!("{prefix}cert-file"), certificate.display().to_string());
+        add_flag(&format!("{prefix}key-file"), key.display().to_string());
     }
-    line
+    command_line
 }

@@ -1,31 +1,31 @@
-//! The kubelet of a node: static pods from a folder, cgroups below the node's own, eviction out of the way; its log is
-//! JSON, as on Talos.
+//! A node's kubelet: static pods from a directory, cgroups under the node's own, eviction effectively disabled, and
+//! JSON logs as on Talos.
 
 use std::net::Ipv4Addr;
 
-use super::{FilesError, kubeconfig, put};
-use crate::lab::UpOptions;
-use crate::layout::{API_PORT, Layout, Node, VIP, cgroup};
-use crate::workers::REPORTS_EVERY_S;
+use super::{NodeFileError, render_kubeconfig, write_file};
+use crate::lab::LabUpOptions;
+use crate::layout::{API_PORT, LabLayout, LabNode, VIP, node_cgroup};
+use crate::workers::NODE_HEARTBEAT_INTERVAL_S;
 
-/// Its command line, the program first.
-pub(crate) fn command(layout: &Layout, node: Node) -> Vec<String> {
-    let folder = layout.node(node);
+/// Returns the kubelet's command line, starting with the binary.
+pub(crate) fn command(layout: &LabLayout, node: LabNode) -> Vec<String> {
+    let node_dir = layout.node(node);
     vec![
-        layout.program("kubelet").display().to_string(),
-        format!("--config={}", folder.join("kubelet.yaml").display()),
-        format!("--kubeconfig={}", folder.join("kubelet.conf").display()),
-        format!("--root-dir={}", folder.join("kubelet").display()),
-        format!("--cert-dir={}", folder.join("kubelet-pki").display()),
+        layout.binary("kubelet").display().to_string(),
+        format!("--config={}", node_dir.join("kubelet.yaml").display()),
+        format!("--kubeconfig={}", node_dir.join("kubelet.conf").display()),
+        format!("--root-dir={}", node_dir.join("kubelet").display()),
+        format!("--cert-dir={}", node_dir.join("kubelet-pki").display()),
         format!("--hostname-override={node}"),
         format!("--node-ip={}", node.address()),
     ]
 }
 
-pub(super) fn write(layout: &Layout, node: Node, options: &UpOptions) -> Result<(), FilesError> {
-    let folder = layout.node(node);
+pub(super) fn write_config(layout: &LabLayout, node: LabNode, options: &LabUpOptions) -> Result<(), NodeFileError> {
+    let node_dir = layout.node(node);
     let server = format!("https://{}:{API_PORT}", if node.is_worker() { VIP } else { Ipv4Addr::LOCALHOST });
-    put(&folder.join("kubelet.conf"), &kubeconfig(layout, &server, &format!("kubelet-{node}")))?;
+    write_file(&node_dir.join("kubelet.conf"), &render_kubeconfig(layout, &server, &format!("kubelet-{node}")))?;
     let mut text = format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -46,9 +46,9 @@ address: {address}
 authentication: {{ anonymous: {{ enabled: true }}, webhook: {{ enabled: false }} }}
 authorization: {{ mode: AlwaysAllow }}
 ",
-        folder = folder.display(),
+        folder = node_dir.display(),
         socket = layout.containerd_socket(node).display(),
-        cgroup = cgroup(node, None),
+        cgroup = node_cgroup(node, None),
         address = node.address(),
     );
     if node.is_worker() {
@@ -56,17 +56,18 @@ authorization: {{ mode: AlwaysAllow }}
         // kernel chooses in the same way on every machine.
         text += "oomScoreAdj: 0\n";
     } else {
-        text += &format!("staticPodPath: {}/manifests\n", folder.display());
+        text += &format!("staticPodPath: {}/manifests\n", node_dir.display());
     }
     if options.workers {
         // A kubelet renews its lease after a quarter of its duration.
-        let lease_s = 4 * REPORTS_EVERY_S;
-        text += &format!("nodeLeaseDurationSeconds: {lease_s}\nnodeStatusUpdateFrequency: {REPORTS_EVERY_S}s\n");
+        let lease_s = 4 * NODE_HEARTBEAT_INTERVAL_S;
+        text +=
+            &format!("nodeLeaseDurationSeconds: {lease_s}\nnodeStatusUpdateFrequency: {NODE_HEARTBEAT_INTERVAL_S}s\n");
         text += "nodeStatusReportFrequency: 5m\n";
     }
     // On by default since Kubernetes 1.35.
     let cap = options.back_off_cap_s.map_or_else(String::new, |cap| {
         format!("featureGates: {{ KubeletCrashLoopBackOffMax: true }}\ncrashLoopBackOff: {{ maxContainerRestartPeriod: {cap}s }}\n")
     });
-    put(&folder.join("kubelet.yaml"), &(text + &cap))
+    write_file(&node_dir.join("kubelet.yaml"), &(text + &cap))
 }

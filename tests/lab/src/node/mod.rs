@@ -1,7 +1,7 @@
-//! What a node runs: the command lines and configuration files of the real parts, as a Talos node has them where that
-//! matters (etcd beside the kubelet and not in a pod; static pods without probes; no anonymous requests).
+//! The command lines and configuration files of a node's real components. They match a Talos node where that matters:
+//! etcd runs next to the kubelet instead of in a pod, static pods have no probes, and anonymous requests are rejected.
 //!
-//! Pure but for writing the files. Left out: starting anything, which is the simulated machined's work.
+//! This module only writes files. The simulated machined starts the components.
 
 pub(crate) mod containerd;
 pub(crate) mod etcd;
@@ -11,37 +11,41 @@ pub(crate) mod pods;
 
 use std::path::{Path, PathBuf};
 
-use crate::lab::UpOptions;
-use crate::layout::{Layout, Node};
+use crate::lab::LabUpOptions;
+use crate::layout::{LabLayout, LabNode};
 
-/// Why a node's files are not there.
+/// A node's file could not be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write {}", path.display())]
-pub struct FilesError {
-    /// The file or folder.
+pub struct NodeFileError {
+    /// The file or directory.
     pub path: PathBuf,
-    /// The system's reason.
     pub source: std::io::Error,
 }
 
-/// Writes everything that a node's parts read. `cni` is the folder of the system's CNI plugins.
-pub(crate) fn write(layout: &Layout, node: Node, cni: &Path, options: &UpOptions) -> Result<(), FilesError> {
-    containerd::write(layout, node, cni)?;
-    kubelet::write(layout, node, options)?;
-    if node.is_worker() { Ok(()) } else { pods::write(layout, node, options) }
+/// Writes all files that a node's components read. `cni_dir` is the directory of the system's CNI plugins.
+pub(crate) fn write_config_files(
+    layout: &LabLayout,
+    node: LabNode,
+    cni_dir: &Path,
+    options: &LabUpOptions,
+) -> Result<(), NodeFileError> {
+    containerd::write_config(layout, node, cni_dir)?;
+    kubelet::write_config(layout, node, options)?;
+    if node.is_worker() { Ok(()) } else { pods::write_manifests(layout, node, options) }
 }
 
-/// Writes a file and the folders above it.
-pub(crate) fn put(path: &Path, text: &str) -> Result<(), FilesError> {
-    let failed = |source| FilesError { path: path.to_owned(), source };
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(failed)?;
+/// Writes a file, creating its parent directories.
+pub(crate) fn write_file(path: &Path, text: &str) -> Result<(), NodeFileError> {
+    let to_error = |source| NodeFileError { path: path.to_owned(), source };
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory).map_err(to_error)?;
     }
-    std::fs::write(path, text).map_err(failed)
+    std::fs::write(path, text).map_err(to_error)
 }
 
-/// A kubeconfig for one server and one certificate of the lab's.
-pub(crate) fn kubeconfig(layout: &Layout, server: &str, certificate: &str) -> String {
+/// Renders a kubeconfig for one server and one lab certificate.
+pub(crate) fn render_kubeconfig(layout: &LabLayout, server: &str, certificate: &str) -> String {
     format!(
         "apiVersion: v1
 kind: Config

@@ -1,58 +1,62 @@
-//! The static pods of a node: API server and controller manager, as Talos up to 1.13 writes them: no probes, and nobody
-//! anonymous.
+//! A node's static pods, the API server and the controller manager, as Talos up to 1.13 writes them: no probes and no
+//! anonymous access.
 //!
-//! Their programs, shared libraries and certificates are mounted from the machine; see [`super::image`].
+//! Their binaries, shared libraries and certificates are mounted from the machine; see [`super::image`].
 
 use std::path::PathBuf;
 
-use super::{FilesError, kubeconfig, put};
-use crate::lab::UpOptions;
-use crate::layout::{API_PORT, ETCD_PORT, Layout, Node};
+use super::{NodeFileError, render_kubeconfig, write_file};
+use crate::lab::LabUpOptions;
+use crate::layout::{API_PORT, ETCD_PORT, LabLayout, LabNode};
 use crate::system::libraries::runtime_files;
-use crate::workers::GRACE_S;
+use crate::workers::NODE_GRACE_PERIOD_S;
 
-pub(super) fn write(layout: &Layout, node: Node, options: &UpOptions) -> Result<(), FilesError> {
-    let manager = layout.node(node).join("controller-manager.conf");
+pub(super) fn write_manifests(layout: &LabLayout, node: LabNode, options: &LabUpOptions) -> Result<(), NodeFileError> {
+    let manager_kubeconfig = layout.node(node).join("controller-manager.conf");
     let server = format!("https://127.0.0.1:{API_PORT}");
-    put(&manager, &kubeconfig(layout, &server, "controller-manager"))?;
-    let apiserver = Pod { name: "kube-apiserver", arguments: apiserver(layout, node), files: vec![layout.pki()] };
-    let files = vec![layout.pki(), manager.clone()];
-    let mut arguments = controller_manager(layout, manager);
+    write_file(&manager_kubeconfig, &render_kubeconfig(layout, &server, "controller-manager"))?;
+    let apiserver =
+        LabStaticPod { name: "kube-apiserver", arguments: apiserver_args(layout, node), files: vec![layout.pki()] };
+    let files = vec![layout.pki(), manager_kubeconfig.clone()];
+    let mut arguments = controller_manager_args(layout, manager_kubeconfig);
     if options.workers {
-        arguments.extend([format!("--node-monitor-grace-period={GRACE_S}s"), "--node-monitor-period=1s".to_owned()]);
+        arguments.extend([
+            format!("--node-monitor-grace-period={NODE_GRACE_PERIOD_S}s"),
+            "--node-monitor-period=1s".to_owned(),
+        ]);
     }
-    let manager = Pod { name: "kube-controller-manager", arguments, files };
+    let manager = LabStaticPod { name: "kube-controller-manager", arguments, files };
     for mut pod in [apiserver, manager] {
-        let program = layout.program(pod.name);
-        let libraries = runtime_files(&program);
+        let binary = layout.binary(pod.name);
+        let libraries = runtime_files(&binary);
         pod.files
-            .extend(libraries.map_err(|error| FilesError { path: program, source: std::io::Error::other(error) })?);
-        put(&layout.node(node).join("manifests").join(format!("{}.yaml", pod.name)), &pod.manifest(layout))?;
+            .extend(libraries.map_err(|error| NodeFileError { path: binary, source: std::io::Error::other(error) })?);
+        write_file(&layout.node(node).join("manifests").join(format!("{}.yaml", pod.name)), &pod.manifest(layout))?;
     }
     Ok(())
 }
 
-struct Pod {
+struct LabStaticPod {
     name: &'static str,
     arguments: Vec<String>,
-    /// Mounted read-only at the place that they have on the machine.
+    /// Mounted read-only at the same paths as on the machine.
     files: Vec<PathBuf>,
 }
 
-impl Pod {
-    fn manifest(&self, layout: &Layout) -> String {
+impl LabStaticPod {
+    fn manifest(&self, layout: &LabLayout) -> String {
         let name = self.name;
-        let program = format!("/usr/local/bin/{name}");
-        let arguments: String = self.arguments.iter().map(|one| format!("    - {one}\n")).collect();
-        let mut mounts = format!("    - {{ name: program, mountPath: {program}, readOnly: true }}\n");
-        // A link is resolved here: the folder that it points to is not in the container.
-        let link = layout.program(name);
+        let binary = format!("/usr/local/bin/{name}");
+        let arguments: String = self.arguments.iter().map(|argument| format!("    - {argument}\n")).collect();
+        let mut mounts = format!("    - {{ name: program, mountPath: {binary}, readOnly: true }}\n");
+        // Resolve the symlink here, because its target directory is not in the container.
+        let link = layout.binary(name);
         let source = link.canonicalize().unwrap_or(link);
         let mut volumes = format!("  - {{ name: program, hostPath: {{ path: {} }} }}\n", source.display());
-        for (number, file) in self.files.iter().enumerate() {
+        for (index, file) in self.files.iter().enumerate() {
             let path = file.display();
-            mounts.push_str(&format!("    - {{ name: file-{number}, mountPath: {path}, readOnly: true }}\n"));
-            volumes.push_str(&format!("  - {{ name: file-{number}, hostPath: {{ path: {path} }} }}\n"));
+            mounts.push_str(&format!("    - {{ name: file-{index}, mountPath: {path}, readOnly: true }}\n"));
+            volumes.push_str(&format!("  - {{ name: file-{index}, hostPath: {{ path: {path} }} }}\n"));
         }
         format!(
             "apiVersion: v1
@@ -66,7 +70,7 @@ spec:
     image: docker.io/lab/{name}:1
     imagePullPolicy: Never
     command:
-    - {program}
+    - {binary}
 {arguments}    volumeMounts:
 {mounts}  volumes:
 {volumes}"
@@ -74,25 +78,25 @@ spec:
     }
 }
 
-/// An API server's command line outside a pod, the program first.
-pub(crate) fn apiserver_line(layout: &Layout, node: Node) -> Vec<String> {
-    let mut line = vec![layout.program("kube-apiserver").display().to_string()];
-    line.extend(apiserver(layout, node));
-    line
+/// Returns the command line of an API server outside a pod, starting with the binary.
+pub(crate) fn apiserver_command(layout: &LabLayout, node: LabNode) -> Vec<String> {
+    let mut command_line = vec![layout.binary("kube-apiserver").display().to_string()];
+    command_line.extend(apiserver_args(layout, node));
+    command_line
 }
 
-fn apiserver(layout: &Layout, node: Node) -> Vec<String> {
+fn apiserver_args(layout: &LabLayout, node: LabNode) -> Vec<String> {
     let certificate = |name: &str| layout.certificate(name).display().to_string();
     let key = |name: &str| layout.key(name).display().to_string();
-    let own = format!("apiserver-{node}");
+    let serving_name = format!("apiserver-{node}");
     [
         ("etcd-servers", format!("https://127.0.0.1:{ETCD_PORT}")),
         ("etcd-cafile", certificate("etcd-ca")),
         ("etcd-certfile", certificate("apiserver-etcd")),
         ("etcd-keyfile", key("apiserver-etcd")),
         ("advertise-address", node.address().to_string()),
-        ("tls-cert-file", certificate(&own)),
-        ("tls-private-key-file", key(&own)),
+        ("tls-cert-file", certificate(&serving_name)),
+        ("tls-private-key-file", key(&serving_name)),
         ("client-ca-file", certificate("kubernetes-ca")),
         ("service-account-issuer", "https://lab.invalid".to_owned()),
         ("service-account-key-file", layout.pki().join("service-account.pub").display().to_string()),
@@ -106,8 +110,8 @@ fn apiserver(layout: &Layout, node: Node) -> Vec<String> {
     .to_vec()
 }
 
-/// The node lifecycle alone: the lab runs no workload, and idle controllers only cost.
-fn controller_manager(layout: &Layout, kubeconfig: PathBuf) -> Vec<String> {
+/// Enables only the node lifecycle controller: the lab runs no workloads, and idle controllers only cost resources.
+fn controller_manager_args(layout: &LabLayout, kubeconfig: PathBuf) -> Vec<String> {
     [
         ("kubeconfig", kubeconfig.display().to_string()),
         ("service-account-private-key-file", layout.key("service-account").display().to_string()),

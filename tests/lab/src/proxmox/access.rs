@@ -1,18 +1,18 @@
-//! Who may do what: API tokens, roles, and on which paths somebody has them.
+//! Access control: API tokens, roles, and the paths on which they are granted.
 //!
-//! As pve-access-control judges it: a role on a deeper path takes the place of those above it, and a token that is kept
-//! apart may do only what its user may do, too. Left out: passwords, groups and pools.
+//! Follows pve-access-control: a role on a deeper path replaces those above it, and a privilege-separated token has at
+//! most its user's privileges. Does not implement passwords, groups or pools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::refusal::Refusal;
-use crate::layout::Node;
+use super::response::ProxmoxHttpError;
+use crate::layout::LabNode;
 
-/// The user who may do everything.
-const ROOT: &str = "root@pam";
-/// A role that takes every right away.
+/// The user with all privileges.
+const ROOT_USER: &str = "root@pam";
+/// The role that revokes all privileges.
 const NO_ACCESS: &str = "NoAccess";
 /// Every privilege of a Proxmox VE 9.
 const PRIVILEGES: [&str; 47] = [
@@ -64,150 +64,156 @@ const PRIVILEGES: [&str; 47] = [
     "VM.Snapshot",
     "VM.Snapshot.Rollback",
 ];
-/// What `PVEAuditor` may.
-const AUDITOR: [&str; 7] =
+/// The privileges of `PVEAuditor`.
+const AUDITOR_PRIVILEGES: [&str; 7] =
     ["Datastore.Audit", "Mapping.Audit", "Pool.Audit", "SDN.Audit", "Sys.Audit", "VM.Audit", "VM.GuestAgent.Audit"];
 
-/// The tokens of a healthy estate: who, the secret, and whether it is kept apart from its user's rights. They open
-/// nothing but the lab.
+/// The tokens of a healthy inventory: name, secret, and whether the token is privilege-separated. Valid only in the
+/// lab.
 pub const TOKENS: [(&str, &str, bool); 3] = [
     ("root@pam!lab", "00000000-0000-4000-8000-000000000001", false),
     ("defib@pve!watch", "00000000-0000-4000-8000-000000000002", true),
     ("defib@pve!act", "00000000-0000-4000-8000-000000000003", true),
 ];
 
-/// Tokens, roles and who has them.
+/// Tokens, roles and the access control list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Access {
+pub struct AccessControl {
     /// Privileges by the role that has them.
     pub roles: BTreeMap<String, BTreeSet<String>>,
-    /// API tokens by their whole name, `USER@REALM!NAME`.
-    pub tokens: BTreeMap<String, Token>,
-    /// Who has which role where.
-    pub grants: Vec<Grant>,
+    /// API tokens by their full name, `USER@REALM!NAME`.
+    pub tokens: BTreeMap<String, ProxmoxApiToken>,
+    /// The access control list.
+    #[serde(rename = "grants")]
+    pub acl: Vec<AclEntry>,
 }
 
 /// An API token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Token {
-    /// What proves it.
+pub struct ProxmoxApiToken {
     pub secret: String,
-    /// It needs grants of its own (`privsep`); else it may do all that its user may.
-    pub apart: bool,
+    /// Whether the token needs its own grants (`privsep`). Otherwise it has all of its user's privileges.
+    #[serde(rename = "apart")]
+    pub privsep: bool,
 }
 
-/// A line of the access control list.
+/// An entry of the access control list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
+pub struct AclEntry {
     /// Such as `/vms/101`.
     pub path: String,
     /// A user or a token.
-    pub to: String,
-    /// The role.
+    #[serde(rename = "to")]
+    pub principal: String,
     pub role: String,
-    /// Whether it holds below the path, too.
-    pub spreads: bool,
+    /// Whether the role also applies to subpaths.
+    #[serde(rename = "spreads")]
+    pub propagate: bool,
 }
 
-impl Access {
-    /// What `defib` needs at least, for its user and its tokens alike: one that watches, and one that acts on the
+impl AccessControl {
+    /// Returns the minimum that defib needs, for its user and its tokens: one read-only token, and one that acts on the
     /// nodes.
-    pub fn usual() -> Self {
+    pub fn for_defib() -> Self {
         let role = |name: &str, privileges: &[&str]| {
             (name.to_owned(), privileges.iter().map(|privilege| (*privilege).to_owned()).collect())
         };
-        let grant = |path: &str, to: &str, role: &str| Grant {
+        let entry = |path: &str, principal: &str, role: &str| AclEntry {
             path: path.to_owned(),
-            to: to.to_owned(),
+            principal: principal.to_owned(),
             role: role.to_owned(),
-            spreads: true,
+            propagate: true,
         };
-        let mut grants = vec![grant("/", "defib@pve", "DefibWatch"), grant("/", "defib@pve!watch", "DefibWatch")];
-        for node in Node::ALL {
-            let path = format!("/vms/{}", node.vm());
-            grants.extend(["defib@pve", "defib@pve!act"].map(|who| grant(&path, who, "DefibAct")));
+        let mut acl = vec![entry("/", "defib@pve", "DefibWatch"), entry("/", "defib@pve!watch", "DefibWatch")];
+        for node in LabNode::CONTROL_PLANES {
+            let path = format!("/vms/{}", node.vm_id());
+            acl.extend(["defib@pve", "defib@pve!act"].map(|principal| entry(&path, principal, "DefibAct")));
         }
-        let token =
-            |(name, secret, apart): (&str, &str, bool)| (name.to_owned(), Token { secret: secret.to_owned(), apart });
+        let token = |(name, secret, privsep): (&str, &str, bool)| {
+            (name.to_owned(), ProxmoxApiToken { secret: secret.to_owned(), privsep })
+        };
         Self {
             roles: BTreeMap::from([
                 role("Administrator", &PRIVILEGES),
-                role("PVEAuditor", &AUDITOR),
+                role("PVEAuditor", &AUDITOR_PRIVILEGES),
                 role("DefibWatch", &["VM.Audit", "Sys.Audit"]),
                 role("DefibAct", &["VM.Audit", "VM.PowerMgmt", "VM.Config.CPU"]),
             ]),
             tokens: TOKENS.into_iter().map(token).collect(),
-            grants,
+            acl,
         }
     }
 
-    /// Who calls, by the header `Authorization`.
-    pub(super) fn identify(&self, authorization: Option<&str>) -> Result<String, Refusal> {
+    /// Returns the token name for an `Authorization` header.
+    pub(super) fn authenticate(&self, authorization: Option<&str>) -> Result<String, ProxmoxHttpError> {
         let token = authorization.and_then(|text| text.strip_prefix("PVEAPIToken="));
-        let (name, secret) = token.ok_or_else(|| Refusal::stranger("No ticket"))?.rsplit_once('=').unwrap_or_default();
+        let (name, secret) =
+            token.ok_or_else(|| ProxmoxHttpError::unauthorized("No ticket"))?.rsplit_once('=').unwrap_or_default();
         match self.tokens.get(name) {
             Some(token) if token.secret == secret => Ok(name.to_owned()),
-            _ => Err(Refusal::stranger("Authentication failed!")),
+            _ => Err(ProxmoxHttpError::unauthorized("Authentication failed!")),
         }
     }
 
-    /// What somebody may do at a path, and whether that holds below it, too.
-    pub(super) fn privileges(&self, who: &str, path: &str) -> BTreeMap<String, bool> {
-        if who == ROOT {
+    /// Returns a principal's privileges at a path, each with whether it propagates to subpaths.
+    pub(super) fn privileges(&self, principal: &str, path: &str) -> BTreeMap<String, bool> {
+        if principal == ROOT_USER {
             return PRIVILEGES.into_iter().map(|privilege| (privilege.to_owned(), true)).collect();
         }
-        let Some((user, _)) = who.split_once('!') else { return self.granted(who, path) };
-        let of_user = self.privileges(user, path);
-        match self.tokens.get(who) {
+        let Some((user, _)) = principal.split_once('!') else { return self.granted_privileges(principal, path) };
+        let user_privileges = self.privileges(user, path);
+        match self.tokens.get(principal) {
             None => BTreeMap::new(),
-            Some(token) if !token.apart => of_user,
+            Some(token) if !token.privsep => user_privileges,
             Some(_) => {
-                let both = |(privilege, spreads): (String, bool)| {
-                    let of_user = *of_user.get(&privilege)?;
-                    Some((privilege, spreads && of_user))
+                let intersect = |(privilege, propagate): (String, bool)| {
+                    let user_propagates = *user_privileges.get(&privilege)?;
+                    Some((privilege, propagate && user_propagates))
                 };
-                self.granted(who, path).into_iter().filter_map(both).collect()
+                self.granted_privileges(principal, path).into_iter().filter_map(intersect).collect()
             }
         }
     }
 
-    /// Whether somebody has one of these privileges at a path.
-    pub(super) fn allows(&self, who: &str, path: &str, any_of: &[&str]) -> bool {
-        let privileges = self.privileges(who, path);
+    /// Returns whether a principal has any of these privileges at a path.
+    pub(super) fn allows(&self, principal: &str, path: &str, any_of: &[&str]) -> bool {
+        let privileges = self.privileges(principal, path);
         any_of.iter().any(|privilege| privileges.contains_key(*privilege))
     }
 
-    /// The same, refused in Proxmox's words.
-    pub(super) fn check(&self, who: &str, path: &str, any_of: &[&str]) -> Result<(), Refusal> {
-        if self.allows(who, path, any_of) { Ok(()) } else { Err(Refusal::denied(path, any_of)) }
+    /// Like `allows`, but returns Proxmox's permission error.
+    pub(super) fn check(&self, principal: &str, path: &str, any_of: &[&str]) -> Result<(), ProxmoxHttpError> {
+        if self.allows(principal, path, any_of) { Ok(()) } else { Err(ProxmoxHttpError::forbidden(path, any_of)) }
     }
 
-    fn granted(&self, who: &str, path: &str) -> BTreeMap<String, bool> {
-        let mut roles: Vec<&Grant> = Vec::new();
-        for place in places(path) {
-            let counts = |grant: &&Grant| grant.to == who && grant.path == place && (grant.spreads || place == path);
-            let here: Vec<&Grant> = self.grants.iter().filter(counts).collect();
-            if !here.is_empty() {
-                roles = here;
+    fn granted_privileges(&self, principal: &str, path: &str) -> BTreeMap<String, bool> {
+        let mut roles: Vec<&AclEntry> = Vec::new();
+        for ancestor in path_ancestors(path) {
+            let applies = |entry: &&AclEntry| {
+                entry.principal == principal && entry.path == ancestor && (entry.propagate || ancestor == path)
+            };
+            let entries: Vec<&AclEntry> = self.acl.iter().filter(applies).collect();
+            if !entries.is_empty() {
+                roles = entries;
             }
         }
         let mut privileges = BTreeMap::new();
-        if roles.iter().any(|grant| grant.role == NO_ACCESS) {
+        if roles.iter().any(|entry| entry.role == NO_ACCESS) {
             return privileges;
         }
-        for grant in roles {
-            for privilege in self.roles.get(&grant.role).into_iter().flatten() {
-                *privileges.entry(privilege.clone()).or_insert(false) |= grant.spreads;
+        for entry in roles {
+            for privilege in self.roles.get(&entry.role).into_iter().flatten() {
+                *privileges.entry(privilege.clone()).or_insert(false) |= entry.propagate;
             }
         }
         privileges
     }
 }
 
-/// A path and those above it, the highest first.
-fn places(path: &str) -> Vec<&str> {
-    let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
-    let below = ends.map(|end| &path[..end]).filter(|place| *place != "/");
+/// Returns a path and its ancestors, root first.
+fn path_ancestors(path: &str) -> Vec<&str> {
+    let ends = path.match_indices('/').map(|(index, _)| index).skip(1).chain([path.len()]);
+    let below = ends.map(|end| &path[..end]).filter(|ancestor| *ancestor != "/");
     ["/"].into_iter().chain(below).collect()
 }
 
@@ -215,56 +221,56 @@ fn places(path: &str) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    fn names(access: &Access, who: &str, path: &str) -> String {
-        access.privileges(who, path).into_keys().collect::<Vec<_>>().join(" ")
+    fn privilege_names(access: &AccessControl, principal: &str, path: &str) -> String {
+        access.privileges(principal, path).into_keys().collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn a_path_is_all_above_it() {
-        assert_eq!(places("/"), ["/"]);
-        assert_eq!(places("/vms/101"), ["/", "/vms", "/vms/101"]);
+    fn lists_path_ancestors_from_root() {
+        assert_eq!(path_ancestors("/"), ["/"]);
+        assert_eq!(path_ancestors("/vms/101"), ["/", "/vms", "/vms/101"]);
     }
 
-    /// Measured on the real one: a role on a deeper path replaces the one above, and a token apart has the
-    /// intersection.
+    /// Measured on real Proxmox: a role on a deeper path replaces the one above, and a privilege-separated token has
+    /// the intersection of its own and its user's privileges.
     #[test]
-    fn a_deeper_role_replaces_and_a_token_has_no_more_than_its_user() {
-        let mut access = Access::usual();
-        assert_eq!(names(&access, "defib@pve!watch", "/"), "Sys.Audit VM.Audit");
-        assert_eq!(names(&access, "defib@pve!watch", "/vms/101"), "VM.Audit");
-        assert_eq!(names(&access, "defib@pve!act", "/vms/101"), "VM.Audit VM.Config.CPU VM.PowerMgmt");
-        assert_eq!(names(&access, "defib@pve!act", "/vms/201"), "");
+    fn deeper_role_replaces_and_token_is_limited_by_its_user() {
+        let mut access = AccessControl::for_defib();
+        assert_eq!(privilege_names(&access, "defib@pve!watch", "/"), "Sys.Audit VM.Audit");
+        assert_eq!(privilege_names(&access, "defib@pve!watch", "/vms/101"), "VM.Audit");
+        assert_eq!(privilege_names(&access, "defib@pve!act", "/vms/101"), "VM.Audit VM.Config.CPU VM.PowerMgmt");
+        assert_eq!(privilege_names(&access, "defib@pve!act", "/vms/201"), "");
         assert_eq!(access.privileges("root@pam!lab", "/vms/201").len(), PRIVILEGES.len());
-        access.grants.retain(|grant| grant.to != "defib@pve");
-        assert_eq!(names(&access, "defib@pve!act", "/vms/101"), "", "its user has nothing");
+        access.acl.retain(|entry| entry.principal != "defib@pve");
+        assert_eq!(privilege_names(&access, "defib@pve!act", "/vms/101"), "", "its user has nothing");
     }
 
     #[test]
-    fn a_role_that_does_not_spread_holds_at_its_path_alone() {
-        let mut access = Access::usual();
-        for grant in &mut access.grants {
-            grant.spreads = grant.path != "/";
+    fn non_propagating_role_applies_only_to_its_path() {
+        let mut access = AccessControl::for_defib();
+        for entry in &mut access.acl {
+            entry.propagate = entry.path != "/";
         }
-        assert_eq!(names(&access, "defib@pve!watch", "/"), "Sys.Audit VM.Audit");
-        assert_eq!(names(&access, "defib@pve!watch", "/nodes/pve1"), "");
-        access.grants.push(Grant {
+        assert_eq!(privilege_names(&access, "defib@pve!watch", "/"), "Sys.Audit VM.Audit");
+        assert_eq!(privilege_names(&access, "defib@pve!watch", "/nodes/pve1"), "");
+        access.acl.push(AclEntry {
             path: "/vms".to_owned(),
-            to: "defib@pve".to_owned(),
+            principal: "defib@pve".to_owned(),
             role: NO_ACCESS.to_owned(),
-            spreads: true,
+            propagate: true,
         });
-        assert_eq!(names(&access, "defib@pve", "/vms/201"), "");
+        assert_eq!(privilege_names(&access, "defib@pve", "/vms/201"), "");
     }
 
     #[test]
-    fn a_token_is_known_by_its_whole_name_and_its_secret() {
-        let access = Access::usual();
-        let who = |text| access.identify(text).map_err(|refusal| refusal.text);
+    fn authenticates_token_by_full_name_and_secret() {
+        let access = AccessControl::for_defib();
+        let authenticate = |text| access.authenticate(text).map_err(|error| error.text);
         let header = format!("PVEAPIToken={}={}", TOKENS[1].0, TOKENS[1].1);
-        assert_eq!(who(Some(&header)), Ok(TOKENS[1].0.to_owned()));
-        assert_eq!(who(None), Err("No ticket".to_owned()));
-        assert_eq!(who(Some("Basic eA==")), Err("No ticket".to_owned()));
-        assert_eq!(who(Some("PVEAPIToken=defib@pve!watch=x")), Err("Authentication failed!".to_owned()));
-        assert_eq!(who(Some("PVEAPIToken=x")), Err("Authentication failed!".to_owned()));
+        assert_eq!(authenticate(Some(&header)), Ok(TOKENS[1].0.to_owned()));
+        assert_eq!(authenticate(None), Err("No ticket".to_owned()));
+        assert_eq!(authenticate(Some("Basic eA==")), Err("No ticket".to_owned()));
+        assert_eq!(authenticate(Some("PVEAPIToken=defib@pve!watch=x")), Err("Authentication failed!".to_owned()));
+        assert_eq!(authenticate(Some("PVEAPIToken=x")), Err("Authentication failed!".to_owned()));
     }
 }

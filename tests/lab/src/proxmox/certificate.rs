@@ -1,4 +1,4 @@
-//! Each host's certificate, and the authority that a Proxmox cluster makes for itself.
+//! The host certificates and the self-signed CA of a Proxmox cluster.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,39 +13,38 @@ use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::TlsAcceptor;
 
-use crate::layout::Host;
+use crate::layout::LabHypervisorHost;
 
-/// How many years an authority is valid, and a host's certificate.
-const YEARS: [i32; 2] = [10, 2];
+/// The validity in years of the CA certificate and of a host certificate.
+const VALIDITY_YEARS: [i32; 2] = [10, 2];
 
-/// Why there is no certificate.
+/// Why a certificate could not be created.
 #[derive(Debug, thiserror::Error)]
-pub enum CertificateError {
-    /// It could not be made.
+pub enum ProxmoxCertificateError {
     #[error("cannot make a certificate")]
-    Make(#[from] rcgen::Error),
-    /// It does not make a server.
+    Generate(#[from] rcgen::Error),
+    /// The TLS server could not be configured with it.
     #[error("cannot set up TLS")]
     Tls(#[from] rustls::Error),
 }
 
-/// The cluster's authority.
-pub(super) struct Authority {
+/// The cluster's CA.
+pub(super) struct ProxmoxCa {
     issuer: Issuer<'static, KeyPair>,
     /// Its certificate, which clients trust.
     pub(super) pem: String,
 }
 
-/// What a host shows.
-pub(super) struct Shown {
+/// A host's TLS identity.
+pub(super) struct HostTlsIdentity {
     pub(super) acceptor: TlsAcceptor,
     /// The SHA-256 of its certificate, with colons.
     pub(super) fingerprint: String,
 }
 
-impl Authority {
-    pub(super) fn new() -> Result<Self, CertificateError> {
-        let mut params = named("Proxmox Virtual Environment", YEARS[0])?;
+impl ProxmoxCa {
+    pub(super) fn new() -> Result<Self, ProxmoxCertificateError> {
+        let mut params = certificate_params("Proxmox Virtual Environment", VALIDITY_YEARS[0])?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
@@ -53,9 +52,13 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), pem })
     }
 
-    /// With the names that a real one has: the loopback's, the host's, and one address.
-    pub(super) fn issue(&self, host: Host, address: IpAddr) -> Result<Shown, CertificateError> {
-        let mut params = named(&format!("{host}.lab.invalid"), YEARS[1])?;
+    /// Issues a certificate with the SANs of a real one: loopback, the host name, and one address.
+    pub(super) fn issue(
+        &self,
+        host: LabHypervisorHost,
+        address: IpAddr,
+    ) -> Result<HostTlsIdentity, ProxmoxCertificateError> {
+        let mut params = certificate_params(&format!("{host}.lab.invalid"), VALIDITY_YEARS[1])?;
         let addresses = [IpAddr::from([127, 0, 0, 1]), "::1".parse().unwrap_or(address), address];
         let names = ["localhost".to_owned(), host.to_string(), format!("{host}.lab.invalid")];
         params.subject_alt_names = addresses.into_iter().map(SanType::IpAddress).collect();
@@ -72,15 +75,15 @@ impl Authority {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![certificate], PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
-        Ok(Shown { acceptor: TlsAcceptor::from(Arc::new(config)), fingerprint: hash.join(":") })
+        Ok(HostTlsIdentity { acceptor: TlsAcceptor::from(Arc::new(config)), fingerprint: hash.join(":") })
     }
 }
 
-/// Valid from the beginning of last year on, and so many years from this one.
-fn named(name: &str, years: i32) -> Result<CertificateParams, CertificateError> {
+/// Returns parameters that are valid from the start of last year until `years` after the start of this year.
+fn certificate_params(name: &str, years: i32) -> Result<CertificateParams, ProxmoxCertificateError> {
     const YEAR_S: u64 = 31_556_952;
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / YEAR_S;
-    let year = 1970 + i32::try_from(since).unwrap_or(0);
+    let years_since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / YEAR_S;
+    let year = 1970 + i32::try_from(years_since_epoch).unwrap_or(0);
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = rcgen::date_time_ymd(year - 1, 1, 1);

@@ -1,43 +1,44 @@
-//! What is told of the whole cluster: members, resources, rights, tasks, high availability.
+//! Cluster-wide endpoints: members, resources, permissions, tasks, and high availability.
 //!
-//! The host that is asked answers from what all were told (`statistics`), so it may speak of a dead one as if it lived:
-//! only `online` and `status` of the host itself know better.
+//! A host responds from the last broadcast statistics (`statistics`), so it may report a dead host's data as if it were
+//! alive. Only that host's own `online` and `status` fields are current.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::call::Call;
-use super::estate::{Guest, Ha, Kind};
-use super::refusal::{Given, Refusal};
-use super::task::Task;
+use super::inventory::{GuestKind, HaResource, ProxmoxGuest};
+use super::request::ProxmoxRequestContext;
+use super::response::{ProxmoxHttpError, ProxmoxResponse};
+use super::task::MockProxmoxTask;
 use crate::lab::unix_ms;
-use crate::layout::Host;
+use crate::layout::LabHypervisorHost;
 
-/// The cluster's name.
-const NAME: &str = "lab";
-/// Paths that the API names to everybody who has a right there.
-const PATHS: [&str; 8] = ["/", "/access", "/access/groups", "/nodes", "/pool", "/sdn", "/storage", "/vms"];
+const CLUSTER_NAME: &str = "lab";
+/// The paths that the API lists for every caller with a privilege there.
+const STANDARD_PATHS: [&str; 8] = ["/", "/access", "/access/groups", "/nodes", "/pool", "/sdn", "/storage", "/vms"];
 
-impl Call {
-    /// What the caller may do, by path.
-    pub(super) fn permissions(&self) -> Result<Given, Refusal> {
-        let access = &self.estate.access;
-        let who = self.parameters.get("userid").unwrap_or(&self.who);
-        if *who != self.who && who.split('!').next() != Some(&self.who) {
-            access.check(&self.who, "/access", &["Sys.Audit"])?;
+impl ProxmoxRequestContext {
+    /// Returns the caller's privileges by path.
+    pub(super) fn permissions(&self) -> Result<ProxmoxResponse, ProxmoxHttpError> {
+        let access = &self.inventory.access;
+        let principal = self.parameters.get("userid").unwrap_or(&self.caller);
+        if *principal != self.caller && principal.split('!').next() != Some(&self.caller) {
+            access.check(&self.caller, "/access", &["Sys.Audit"])?;
         }
-        let granted = access.grants.iter().map(|grant| grant.path.as_str());
+        let granted = access.acl.iter().map(|grant| grant.path.as_str());
         let paths: BTreeSet<&str> = match self.parameters.get("path") {
             Some(path) => BTreeSet::from([path.as_str()]),
-            None => PATHS.into_iter().chain(granted).collect(),
+            None => STANDARD_PATHS.into_iter().chain(granted).collect(),
         };
         let mut permissions = Map::new();
         for path in paths {
-            let privileges = access.privileges(who, path);
+            let privileges = access.privileges(principal, path);
             if !privileges.is_empty() {
-                let row: Map<String, Value> =
-                    privileges.into_iter().map(|(privilege, spreads)| (privilege, u64::from(spreads).into())).collect();
+                let row: Map<String, Value> = privileges
+                    .into_iter()
+                    .map(|(privilege, propagate)| (privilege, u64::from(propagate).into()))
+                    .collect();
                 permissions.insert(path.to_owned(), row.into());
             }
         }
@@ -48,50 +49,51 @@ impl Call {
     pub(super) fn cluster_status(&self) -> Value {
         let cluster = json!({
             "id": "cluster",
-            "name": NAME,
-            "nodes": Host::ALL.len(),
-            "quorate": u64::from(self.estate.quorate),
+            "name": CLUSTER_NAME,
+            "nodes": LabHypervisorHost::ALL.len(),
+            "quorate": u64::from(self.inventory.quorate),
             "type": "cluster",
             "version": 2,
         });
-        let members = Host::ALL.into_iter().zip(1..).map(|(host, number)| {
+        let members = LabHypervisorHost::ALL.into_iter().zip(1..).map(|(host, number)| {
             json!({
                 "id": format!("node/{host}"),
-                "ip": self.cluster.station(host).address,
+                "ip": self.cluster.host_server(host).address,
                 "level": "",
-                "local": u64::from(host == self.here),
+                "local": u64::from(host == self.receiving_host),
                 "name": host,
                 "nodeid": number,
-                "online": u64::from(self.estate.reaches(host)),
+                "online": u64::from(self.inventory.is_reachable(host)),
                 "type": "node",
             })
         });
         [cluster].into_iter().chain(members).collect()
     }
 
-    /// Everything that there is, with the figures that were told last.
-    pub(super) fn resources(&self) -> Result<Value, Refusal> {
-        let wanted = self.parameters.get("type").map(String::as_str);
-        if let Some(other) = wanted.filter(|wanted| !["vm", "storage", "node", "sdn"].contains(wanted)) {
-            let text = format!("value '{other}' does not have a value in the enumeration 'vm, storage, node, sdn'");
-            return Err(Refusal::parameter("type", text));
+    /// Returns all resources with their last broadcast metrics.
+    pub(super) fn resources(&self) -> Result<Value, ProxmoxHttpError> {
+        let type_filter = self.parameters.get("type").map(String::as_str);
+        if let Some(invalid) = type_filter.filter(|type_filter| !["vm", "storage", "node", "sdn"].contains(type_filter))
+        {
+            let text = format!("value '{invalid}' does not have a value in the enumeration 'vm, storage, node, sdn'");
+            return Err(ProxmoxHttpError::invalid_parameter("type", text));
         }
-        let wants = |kind| wanted.is_none_or(|wanted| wanted == kind);
+        let includes = |kind| type_filter.is_none_or(|type_filter| type_filter == kind);
         let mut rows = Vec::new();
-        if wants("vm") {
-            let visible = |(id, _): &(&u64, &Guest)| self.may(&format!("/vms/{id}"), "VM.Audit");
-            rows.extend(self.estate.guests.iter().filter(visible).map(|(id, guest)| self.guest_row(*id, guest)));
+        if includes("vm") {
+            let visible = |(id, _): &(&u64, &ProxmoxGuest)| self.has_privilege(&format!("/vms/{id}"), "VM.Audit");
+            rows.extend(self.inventory.guests.iter().filter(visible).map(|(id, guest)| self.guest_row(*id, guest)));
         }
-        if wants("node") {
-            rows.extend(Host::ALL.into_iter().map(|host| {
+        if includes("node") {
+            rows.extend(LabHypervisorHost::ALL.into_iter().map(|host| {
                 let mut row = self.host_row(host);
-                row.insert("cgroup-mode".to_owned(), self.cluster.beneath.cgroup_mode().into());
+                row.insert("cgroup-mode".to_owned(), self.cluster.backend.cgroup_mode().into());
                 Value::Object(row)
             }));
         }
-        if wants("storage") {
-            for host in Host::ALL {
-                rows.extend(self.storages_seen().into_iter().map(|(name, content)| {
+        if includes("storage") {
+            for host in LabHypervisorHost::ALL {
+                rows.extend(self.visible_storages().into_iter().map(|(name, content)| {
                     json!({
                         "id": format!("storage/{host}/{name}"),
                         "storage": name,
@@ -110,35 +112,39 @@ impl Call {
         Ok(rows.into())
     }
 
-    /// Hosts alone, with their certificates' fingerprints.
-    pub(super) fn hosts(&self) -> Vec<Value> {
+    /// Lists the hosts with their certificate fingerprints.
+    pub(super) fn list_hosts(&self) -> Vec<Value> {
         let row = |host| {
             let mut row = self.host_row(host);
-            row.insert("ssl_fingerprint".to_owned(), self.cluster.station(host).fingerprint.clone().into());
+            row.insert("ssl_fingerprint".to_owned(), self.cluster.host_server(host).fingerprint.clone().into());
             row.into()
         };
-        Host::ALL.into_iter().map(row).collect()
+        LabHypervisorHost::ALL.into_iter().map(row).collect()
     }
 
-    /// What was begun lately. A token sees nothing of it without a right on the whole cluster.
+    /// Lists recent tasks. Without `Sys.Audit` on `/`, a caller sees only its own.
     pub(super) fn cluster_tasks(&self) -> Value {
-        let all = self.may("/", "Sys.Audit");
+        let sees_all = self.has_privilege("/", "Sys.Audit");
         let tasks = self.cluster.tasks.all();
-        tasks.iter().filter(|task| all || task.who == self.who).map(Task::listed_by_cluster).collect()
+        tasks
+            .iter()
+            .filter(|task| sees_all || task.user == self.caller)
+            .map(MockProxmoxTask::cluster_list_row)
+            .collect()
     }
 
     pub(super) fn ha_status(&self) -> Value {
         let now_s = unix_ms() / 1000;
         let mut rows = vec![
-            json!({ "id": "quorum", "type": "quorum", "node": self.here, "quorate": u64::from(self.estate.quorate),
-                "status": if self.estate.quorate { "OK".to_owned() } else { format!("No quorum on node '{}'!", self.here) } }),
-            json!({ "id": "master", "type": "master", "node": Host::Pve2, "status": "pve2 (active)", "timestamp": now_s }),
+            json!({ "id": "quorum", "type": "quorum", "node": self.receiving_host, "quorate": u64::from(self.inventory.quorate),
+                "status": if self.inventory.quorate { "OK".to_owned() } else { format!("No quorum on node '{}'!", self.receiving_host) } }),
+            json!({ "id": "master", "type": "master", "node": LabHypervisorHost::Pve2, "status": "pve2 (active)", "timestamp": now_s }),
         ];
-        rows.extend(Host::ALL.map(|host| {
+        rows.extend(LabHypervisorHost::ALL.map(|host| {
             json!({ "id": format!("lrm:{host}"), "type": "lrm", "node": host, "status": format!("{host} (idle)"),
                 "timestamp": now_s })
         }));
-        rows.extend(self.managed().map(|(id, guest, ha)| {
+        rows.extend(self.ha_managed_guests().map(|(id, guest, ha)| {
             let state = ha.state.as_deref().unwrap_or("queued");
             json!({
                 "id": format!("service:vm:{id}"),
@@ -146,7 +152,7 @@ impl Call {
                 "type": "service",
                 "node": guest.host,
                 "crm_state": ha.state,
-                "request_state": ha.wish,
+                "request_state": ha.requested_state,
                 "state": state,
                 "status": format!("vm:{id} ({}, {state})", guest.host),
                 "max_relocate": 1,
@@ -157,12 +163,11 @@ impl Call {
     }
 
     pub(super) fn ha_resources(&self) -> Value {
-        let row =
-            |(id, _, ha): (u64, &Guest, &Ha)| json!({ "sid": format!("vm:{id}"), "state": ha.wish, "type": "vm" });
-        self.managed().map(row).collect()
+        let row = |(id, _, ha): (u64, &ProxmoxGuest, &HaResource)| json!({ "sid": format!("vm:{id}"), "state": ha.requested_state, "type": "vm" });
+        self.ha_managed_guests().map(row).collect()
     }
 
-    /// The third vote: two hosts alone would lose their majority with either of them.
+    /// Returns the QDevice status. Without this third vote, two hosts would lose quorum if either failed.
     pub(super) fn qdevice() -> Value {
         json!({
             "Algorithm": "Fifty-Fifty split",
@@ -173,29 +178,31 @@ impl Call {
         })
     }
 
-    /// No backup job covers any of them.
+    /// Lists all visible guests, because no backup job covers any of them.
     pub(super) fn not_backed_up(&self) -> Value {
-        let visible = |(id, _): &(&u64, &Guest)| self.may(&format!("/vms/{id}"), "VM.Audit");
-        let row = |(id, guest): (&u64, &Guest)| json!({ "vmid": id, "type": guest.kind, "name": guest.name() });
-        self.estate.guests.iter().filter(visible).map(row).collect()
+        let visible = |(id, _): &(&u64, &ProxmoxGuest)| self.has_privilege(&format!("/vms/{id}"), "VM.Audit");
+        let row = |(id, guest): (&u64, &ProxmoxGuest)| json!({ "vmid": id, "type": guest.kind, "name": guest.name() });
+        self.inventory.guests.iter().filter(visible).map(row).collect()
     }
 
-    /// The storages that every host has, and what they may hold, where the caller may see them.
-    pub(super) fn storages_seen(&self) -> Vec<(&'static str, &'static str)> {
+    /// Returns the storages that the caller may see, with their content types. Every host has the same ones.
+    pub(super) fn visible_storages(&self) -> Vec<(&'static str, &'static str)> {
         let mut storages = vec![("local", "iso,backup,vztmpl"), ("local-lvm", "rootdir,images")];
-        storages.retain(|(name, _)| self.may(&format!("/storage/{name}"), "Datastore.Audit"));
+        storages.retain(|(name, _)| self.has_privilege(&format!("/storage/{name}"), "Datastore.Audit"));
         storages
     }
 
-    fn managed(&self) -> impl Iterator<Item = (u64, &Guest, &Ha)> {
-        self.estate.guests.iter().filter_map(|(id, guest)| Some((*id, guest, guest.ha.as_ref()?)))
+    fn ha_managed_guests(&self) -> impl Iterator<Item = (u64, &ProxmoxGuest, &HaResource)> {
+        self.inventory.guests.iter().filter_map(|(id, guest)| Some((*id, guest, guest.ha.as_ref()?)))
     }
 
-    fn host_row(&self, host: Host) -> Map<String, Value> {
-        let online = self.estate.reaches(host);
-        let mut row = match self.cluster.heard.host(host) {
-            Some(told) if self.may(&format!("/nodes/{host}"), "Sys.Audit") => told,
-            Some(told) => Map::from_iter(told.get_key_value("level").map(|(key, level)| (key.clone(), level.clone()))),
+    fn host_row(&self, host: LabHypervisorHost) -> Map<String, Value> {
+        let online = self.inventory.is_reachable(host);
+        let mut row = match self.cluster.statistics.host(host) {
+            Some(metrics) if self.has_privilege(&format!("/nodes/{host}"), "Sys.Audit") => metrics,
+            Some(metrics) => {
+                Map::from_iter(metrics.get_key_value("level").map(|(key, level)| (key.clone(), level.clone())))
+            }
             None => Map::new(),
         };
         let status = match (online, row.is_empty()) {
@@ -217,8 +224,8 @@ impl Call {
         row
     }
 
-    fn guest_row(&self, id: u64, guest: &Guest) -> Value {
-        let mut row = self.cluster.heard.guest(id).unwrap_or_default();
+    fn guest_row(&self, id: u64, guest: &ProxmoxGuest) -> Value {
+        let mut row = self.cluster.statistics.guest(id).unwrap_or_default();
         row.entry("status").or_insert(json!("unknown"));
         let kind = guest.kind.name();
         for (key, value) in [
@@ -234,8 +241,8 @@ impl Call {
                 row.insert(key.to_owned(), value.clone());
             }
         }
-        if let (Kind::Qemu, Some(ha)) = (guest.kind, &guest.ha) {
-            row.insert("hastate".to_owned(), json!(ha.state.as_ref().unwrap_or(&ha.wish)));
+        if let (GuestKind::Qemu, Some(ha)) = (guest.kind, &guest.ha) {
+            row.insert("hastate".to_owned(), json!(ha.state.as_ref().unwrap_or(&ha.requested_state)));
         }
         row.into()
     }

@@ -1,50 +1,48 @@
-//! What can be broken beneath the nodes. Each fault is a change of the estate, and can be read there.
+//! Hypervisor faults. Each is a change to the inventory, and can be read back from it.
 
 use std::fmt;
 
-use super::estate::{Estate, Guest, Ha, RUNNING, Reach};
-use super::neighbour::{NEIGHBOURS, Work};
-use crate::layout::{Host, Node};
+use super::inventory::{HaResource, HostReachability, ProxmoxGuest, ProxmoxInventory, RUNNING};
+use super::neighbour::{GuestWorkload, NEIGHBOURS};
+use crate::layout::{LabHypervisorHost, LabNode};
 
 /// The locks that a configuration may have.
-pub const LOCKS: [&str; 9] =
+pub const VM_LOCKS: [&str; 9] =
     ["backup", "clone", "create", "migrate", "rollback", "snapshot", "snapshot-delete", "suspended", "suspending"];
 
-/// A fault of a host, or of the virtual machine that a node is.
+/// A fault of a hypervisor host, or of a node's VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum HostFault {
-    /// Four neighbours burn all processor time that they get, each for six machines with a node's share.
+pub enum HypervisorFault {
+    /// Four neighbours burn all the CPU time they get, each weighted as six VMs with a node's share.
     NoisyNeighbours,
     /// A neighbour takes most of the host's memory.
     HungryNeighbours,
-    /// The node's QEMU stands still, and the guest with it.
+    /// The node's QEMU hangs, and the guest with it.
     HangQemu,
-    /// The node's QEMU is gone, and no task says why.
+    /// The node's QEMU is gone, and no task explains why.
     KillQemu,
     /// The node is paused.
     PauseVm,
-    /// The node's configuration has this lock of [`LOCKS`], left by a task that died.
+    /// The node's configuration has this lock of [`VM_LOCKS`], left by a task that died.
     LockVm(&'static str),
     /// The node's configuration has moved to the other host.
     MoveVm,
-    /// The high-availability manager has given the node up.
+    /// The HA manager has put the node in its error state.
     HaError,
-    /// The host of the nodes is dead with all of them.
+    /// The nodes' host is down, with all its guests.
     LoseHost,
-    /// The host of the nodes cannot be reached. Its guests live on.
+    /// The nodes' host is unreachable. Its guests keep running.
     CutHost,
-    /// The host of the nodes goes on telling nothing of itself.
+    /// The nodes' host stops broadcasting its metrics.
     HangPvestatd,
-    /// The hosts have no majority.
+    /// The Proxmox cluster has no quorum.
     LoseQuorum,
 }
 
-impl HostFault {
-    /// Of a node's machine.
-    const OF_A_VM: [Self; 6] =
-        [Self::HangQemu, Self::KillQemu, Self::PauseVm, Self::LockVm(LOCKS[0]), Self::MoveVm, Self::HaError];
-    /// Of the hosts.
-    const OF_HOSTS: [Self; 6] = [
+impl HypervisorFault {
+    const VM_FAULTS: [Self; 6] =
+        [Self::HangQemu, Self::KillQemu, Self::PauseVm, Self::LockVm(VM_LOCKS[0]), Self::MoveVm, Self::HaError];
+    const HOST_FAULTS: [Self; 6] = [
         Self::NoisyNeighbours,
         Self::HungryNeighbours,
         Self::LoseHost,
@@ -53,22 +51,22 @@ impl HostFault {
         Self::LoseQuorum,
     ];
 
-    /// By its name, such as `hang-qemu`; `lock-vm=snapshot` names a lock.
-    pub fn named(text: &str) -> Option<Self> {
+    /// Parses a name such as `hang-qemu`. `lock-vm=snapshot` selects a lock.
+    pub fn from_name(text: &str) -> Option<Self> {
         if let Some(lock) = text.strip_prefix("lock-vm=") {
-            return LOCKS.into_iter().find(|name| *name == lock).map(Self::LockVm);
+            return VM_LOCKS.into_iter().find(|name| *name == lock).map(Self::LockVm);
         }
-        Self::OF_A_VM.into_iter().chain(Self::OF_HOSTS).find(|fault| fault.name() == text)
+        Self::VM_FAULTS.into_iter().chain(Self::HOST_FAULTS).find(|fault| fault.name() == text)
     }
 
-    /// All names, for people.
+    /// Returns all names, for display.
     pub(crate) fn names() -> String {
-        Self::OF_A_VM.into_iter().chain(Self::OF_HOSTS).map(Self::name).collect::<Vec<_>>().join(", ")
+        Self::VM_FAULTS.into_iter().chain(Self::HOST_FAULTS).map(Self::name).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether it is one of a node's machine.
+    /// Returns whether the fault applies to a node's VM.
     pub fn needs_node(self) -> bool {
-        !Self::OF_HOSTS.contains(&self)
+        !Self::HOST_FAULTS.contains(&self)
     }
 
     fn name(self) -> &'static str {
@@ -88,86 +86,86 @@ impl HostFault {
         }
     }
 
-    /// Makes it, or mends it. `node` is whose machine; a fault of the hosts needs none.
-    pub fn set(self, estate: &mut Estate, node: Option<Node>, broken: bool) {
-        if let Some(guest) = node.and_then(|node| estate.guests.get_mut(&node.vm())) {
-            self.set_guest(guest, broken);
+    /// Injects or clears the fault. `node` selects the VM; host faults need none.
+    pub fn set(self, inventory: &mut ProxmoxInventory, node: Option<LabNode>, active: bool) {
+        if let Some(guest) = node.and_then(|node| inventory.guests.get_mut(&node.vm_id())) {
+            self.set_guest(guest, active);
         }
         match self {
-            Self::NoisyNeighbours => set_nuisance(estate, Work::Burn, broken),
-            Self::HungryNeighbours => set_nuisance(estate, Work::Hold, broken),
-            Self::LoseQuorum => estate.quorate = !broken,
+            Self::NoisyNeighbours => set_neighbour_workload(inventory, GuestWorkload::BurnCpu, active),
+            Self::HungryNeighbours => set_neighbour_workload(inventory, GuestWorkload::HoldMemory, active),
+            Self::LoseQuorum => inventory.quorate = !active,
             Self::LoseHost | Self::CutHost | Self::HangPvestatd => {
-                let Some(host) = estate.hosts.get_mut(&Host::Pve1) else { return };
+                let Some(host) = inventory.hosts.get_mut(&LabHypervisorHost::Pve1) else { return };
                 match self {
-                    Self::LoseHost if broken => host.reach = Reach::Lost,
-                    Self::CutHost if broken => host.reach = Reach::Cut,
-                    Self::HangPvestatd => host.statistics = !broken,
-                    _ => host.reach = Reach::Up,
+                    Self::LoseHost if active => host.reachability = HostReachability::Down,
+                    Self::CutHost if active => host.reachability = HostReachability::Disconnected,
+                    Self::HangPvestatd => host.broadcasts_statistics = !active,
+                    _ => host.reachability = HostReachability::Up,
                 }
             }
             _ => {}
         }
     }
 
-    fn set_guest(self, guest: &mut Guest, broken: bool) {
+    fn set_guest(self, guest: &mut ProxmoxGuest, active: bool) {
         match self {
-            Self::HangQemu => guest.hung = broken,
-            Self::KillQemu if broken => guest.stop(),
+            Self::HangQemu => guest.hung = active,
+            Self::KillQemu if active => guest.stop(),
             Self::KillQemu if !guest.is_on() => guest.start(),
-            Self::PauseVm => (if broken { "paused" } else { RUNNING }).clone_into(&mut guest.state),
-            Self::LockVm(lock) if broken => drop(guest.config.insert("lock".to_owned(), lock.into())),
+            Self::PauseVm => (if active { "paused" } else { RUNNING }).clone_into(&mut guest.state),
+            Self::LockVm(lock) if active => drop(guest.config.insert("lock".to_owned(), lock.into())),
             Self::LockVm(_) => drop(guest.config.remove("lock")),
-            Self::MoveVm => guest.host = if broken { Host::Pve2 } else { Host::Pve1 },
+            Self::MoveVm => guest.host = if active { LabHypervisorHost::Pve2 } else { LabHypervisorHost::Pve1 },
             Self::HaError => {
-                let given_up = Ha { wish: "started".to_owned(), state: Some("error".to_owned()) };
-                guest.ha = broken.then_some(given_up);
+                let errored = HaResource { requested_state: "started".to_owned(), state: Some("error".to_owned()) };
+                guest.ha = active.then_some(errored);
             }
             _ => {}
         }
     }
 
-    /// Those that last in an estate.
-    pub fn lasting(estate: &Estate) -> Vec<(Self, Option<Node>)> {
-        let mut found = Vec::new();
-        for node in Node::ALL {
-            let Some(guest) = estate.guests.get(&node.vm()) else { continue };
-            let lock = guest.text("lock").and_then(|lock| LOCKS.into_iter().find(|name| *name == lock));
-            let of_vm = [
+    /// Returns the faults that are active in an inventory.
+    pub fn active_faults(inventory: &ProxmoxInventory) -> Vec<(Self, Option<LabNode>)> {
+        let mut faults = Vec::new();
+        for node in LabNode::CONTROL_PLANES {
+            let Some(guest) = inventory.guests.get(&node.vm_id()) else { continue };
+            let lock = guest.config_str("lock").and_then(|lock| VM_LOCKS.into_iter().find(|name| *name == lock));
+            let vm_faults = [
                 guest.hung.then_some(Self::HangQemu),
                 (!guest.is_on()).then_some(Self::KillQemu),
                 (guest.is_on() && guest.state != RUNNING).then_some(Self::PauseVm),
                 lock.map(Self::LockVm),
-                (guest.host != Host::Pve1).then_some(Self::MoveVm),
+                (guest.host != LabHypervisorHost::Pve1).then_some(Self::MoveVm),
                 guest.ha.as_ref().and_then(|ha| (ha.state.as_deref() == Some("error")).then_some(Self::HaError)),
             ];
-            found.extend(of_vm.into_iter().flatten().map(|fault| (fault, Some(node))));
+            faults.extend(vm_faults.into_iter().flatten().map(|fault| (fault, Some(node))));
         }
-        let works = |work| estate.guests.values().any(|guest| guest.work == work);
-        let host = estate.hosts.get(&Host::Pve1);
-        let reach = host.map_or(Reach::Up, |host| host.reach);
-        let of_hosts = [
-            (works(Work::Burn), Self::NoisyNeighbours),
-            (works(Work::Hold), Self::HungryNeighbours),
-            (reach == Reach::Lost, Self::LoseHost),
-            (reach == Reach::Cut, Self::CutHost),
-            (host.is_some_and(|host| !host.statistics), Self::HangPvestatd),
-            (!estate.quorate, Self::LoseQuorum),
+        let any_runs = |workload| inventory.guests.values().any(|guest| guest.workload == workload);
+        let host = inventory.hosts.get(&LabHypervisorHost::Pve1);
+        let reach = host.map_or(HostReachability::Up, |host| host.reachability);
+        let host_faults = [
+            (any_runs(GuestWorkload::BurnCpu), Self::NoisyNeighbours),
+            (any_runs(GuestWorkload::HoldMemory), Self::HungryNeighbours),
+            (reach == HostReachability::Down, Self::LoseHost),
+            (reach == HostReachability::Disconnected, Self::CutHost),
+            (host.is_some_and(|host| !host.broadcasts_statistics), Self::HangPvestatd),
+            (!inventory.quorate, Self::LoseQuorum),
         ];
-        found.extend(of_hosts.into_iter().filter(|(lasts, _)| *lasts).map(|(_, fault)| (fault, None)));
-        found
+        faults.extend(host_faults.into_iter().filter(|(is_active, _)| *is_active).map(|(_, fault)| (fault, None)));
+        faults
     }
 }
 
-/// Has those neighbours be a nuisance, or not, whose way of it this is.
-fn set_nuisance(estate: &mut Estate, work: Work, broken: bool) {
-    for neighbour in NEIGHBOURS.iter().filter(|neighbour| neighbour.nuisance == work) {
-        let Some(guest) = estate.guests.get_mut(&neighbour.id) else { continue };
-        guest.work = if broken { work } else { Work::Idle };
+/// Starts or stops this workload on the neighbours whose fault workload it is.
+fn set_neighbour_workload(inventory: &mut ProxmoxInventory, workload: GuestWorkload, active: bool) {
+    for neighbour in NEIGHBOURS.iter().filter(|neighbour| neighbour.fault_workload == workload) {
+        let Some(guest) = inventory.guests.get_mut(&neighbour.id) else { continue };
+        guest.workload = if active { workload } else { GuestWorkload::Idle };
     }
 }
 
-impl fmt::Display for HostFault {
+impl fmt::Display for HypervisorFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LockVm(lock) => write!(f, "lock-vm={lock}"),
@@ -181,22 +179,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_fault_shows_in_the_estate_and_is_mended() {
-        for fault in HostFault::OF_A_VM.into_iter().chain(HostFault::OF_HOSTS) {
+    fn every_fault_is_visible_in_inventory_and_can_be_cleared() {
+        for fault in HypervisorFault::VM_FAULTS.into_iter().chain(HypervisorFault::HOST_FAULTS) {
             let name = fault.to_string();
-            assert_eq!(HostFault::named(&name), Some(fault), "{name}");
-            let node = fault.needs_node().then_some(Node::Cp2);
-            let mut estate = Estate::healthy();
-            let healthy = estate.clone();
-            fault.set(&mut estate, node, true);
-            assert_eq!(HostFault::lasting(&estate), [(fault, node)], "{name}");
-            fault.set(&mut estate, node, false);
-            assert!(HostFault::lasting(&estate).is_empty(), "{name}");
-            if fault != HostFault::KillQemu {
-                assert_eq!(estate, healthy, "{name}");
+            assert_eq!(HypervisorFault::from_name(&name), Some(fault), "{name}");
+            let node = fault.needs_node().then_some(LabNode::Cp2);
+            let mut inventory = ProxmoxInventory::healthy();
+            let healthy = inventory.clone();
+            fault.set(&mut inventory, node, true);
+            assert_eq!(HypervisorFault::active_faults(&inventory), [(fault, node)], "{name}");
+            fault.set(&mut inventory, node, false);
+            assert!(HypervisorFault::active_faults(&inventory).is_empty(), "{name}");
+            if fault != HypervisorFault::KillQemu {
+                assert_eq!(inventory, healthy, "{name}");
             }
         }
-        assert_eq!(HostFault::named("lock-vm=snapshot"), Some(HostFault::LockVm("snapshot")));
-        assert!(HostFault::named("lock-vm=soon").is_none() && HostFault::named("freeze").is_none());
+        assert_eq!(HypervisorFault::from_name("lock-vm=snapshot"), Some(HypervisorFault::LockVm("snapshot")));
+        assert!(HypervisorFault::from_name("lock-vm=soon").is_none() && HypervisorFault::from_name("freeze").is_none());
     }
 }

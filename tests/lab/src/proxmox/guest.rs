@@ -1,90 +1,95 @@
-//! What is told of one guest: how it is and how it is configured.
+//! Guest endpoints: status and configuration.
 //!
-//! A QEMU that hangs costs whoever asks three seconds, and is then called running; only what its QEMU would have told
-//! is missing.
+//! A hung QEMU delays the response by three seconds and is then reported as running. Only the fields that come from
+//! QEMU are missing.
 
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::ask::OfGuest;
-use super::call::Call;
-use super::estate::{Guest, Kind};
-use super::refusal::{Given, Refusal};
-use super::statistics::{figure, uptime_s};
-use super::workers::Worker;
+use super::inventory::{GuestKind, ProxmoxGuest};
+use super::request::ProxmoxRequestContext;
+use super::response::{ProxmoxHttpError, ProxmoxResponse};
+use super::route::GuestRoute;
+use super::statistics::{perl_number, uptime_s};
+use super::workers::ApiWorker;
 
-/// For how long a QEMU is asked for its state.
-const ASKED_FOR: Duration = Duration::from_millis(3140);
+/// The timeout of the QMP status query.
+const QMP_STATUS_TIMEOUT: Duration = Duration::from_millis(3140);
 
-impl Call {
-    pub(super) async fn of_guest(
+impl ProxmoxRequestContext {
+    pub(super) async fn dispatch_guest(
         &self,
-        kind: Kind,
+        kind: GuestKind,
         id: u64,
-        asked: OfGuest,
-        worker: &mut Worker,
-    ) -> Result<Given, Refusal> {
-        match asked {
-            OfGuest::Current => self.current(kind, id, worker).await,
-            OfGuest::Config => {
+        route: GuestRoute,
+        worker: &mut ApiWorker,
+    ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
+        match route {
+            GuestRoute::CurrentStatus => self.current_status(kind, id, worker).await,
+            GuestRoute::Config => {
                 let guest = self.guest(kind, id)?;
                 let mut config = guest.config.clone();
                 config.insert("digest".to_owned(), guest.digest().into());
                 Ok(Value::Object(config).into())
             }
-            OfGuest::Pending => {
+            GuestRoute::Pending => {
                 let guest = self.guest(kind, id)?;
                 let row = |(key, value): (&String, &Value)| json!({ "key": key, "value": value });
                 let digest = json!({ "key": "digest", "value": guest.digest() });
                 Ok(guest.config.iter().map(row).chain([digest]).collect::<Vec<Value>>().into())
             }
-            OfGuest::Act(act) => self.act(id, act),
-            OfGuest::Change => self.change(id).await,
-            OfGuest::ChangeLater => self.change_later(id),
+            GuestRoute::Power(operation) => self.operation(id, operation),
+            GuestRoute::UpdateConfig => self.update_config(id).await,
+            GuestRoute::UpdateConfigAsync => self.update_config_async(id),
         }
     }
 
-    async fn current(&self, kind: Kind, id: u64, worker: &mut Worker) -> Result<Given, Refusal> {
+    async fn current_status(
+        &self,
+        kind: GuestKind,
+        id: u64,
+        worker: &mut ApiWorker,
+    ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
         let guest = self.guest(kind, id)?;
-        let mut row = self.brief(id, guest, worker);
+        let mut row = self.basic_status(id, guest, worker);
         let ha = guest.ha.as_ref();
         row.insert(
             "ha".to_owned(),
             ha.map_or(json!({ "managed": 0 }), |ha| json!({ "managed": 1, "state": ha.state })),
         );
-        if kind == Kind::Qemu {
-            row.insert("qmpstatus".to_owned(), guest.shown().into());
-            if guest.text("agent").is_some() {
+        if kind == GuestKind::Qemu {
+            row.insert("qmpstatus".to_owned(), guest.reported_state().into());
+            if guest.config_str("agent").is_some() {
                 row.insert("agent".to_owned(), 1.into());
             }
             if guest.is_on() {
                 if guest.hung {
-                    tokio::time::sleep(ASKED_FOR).await;
+                    tokio::time::sleep(QMP_STATUS_TIMEOUT).await;
                 } else {
-                    row.extend(told_by_qemu(guest));
+                    row.extend(qemu_status_fields(guest));
                 }
             }
         }
         Ok(Value::Object(row).into())
     }
 
-    /// What its host knows of it without asking its QEMU.
-    pub(super) fn brief(&self, id: u64, guest: &Guest, worker: &mut Worker) -> Map<String, Value> {
-        let used = self.cluster.beneath.guest(&self.estate, id);
-        let threads = self.cluster.beneath.host(&self.estate, guest.host).threads;
+    /// Returns the status fields that the host knows without querying QEMU.
+    pub(super) fn basic_status(&self, id: u64, guest: &ProxmoxGuest, worker: &mut ApiWorker) -> Map<String, Value> {
+        let usage = self.cluster.backend.guest_usage(&self.inventory, id);
+        let threads = self.cluster.backend.host_usage(&self.inventory, guest.host).threads;
         let row = json!({
             "vmid": id,
             "name": guest.name(),
             "status": if guest.is_on() { "running" } else { "stopped" },
-            "cpu": figure(self.cluster.share_of_guest(&self.estate, id, guest, worker)),
+            "cpu": perl_number(self.cluster.guest_cpu_utilization(&self.inventory, id, guest, worker)),
             "cpus": guest.cpus(threads),
             "disk": 0,
             "diskread": 0,
             "diskwrite": 0,
             "maxdisk": 32_u64 << 30,
             "maxmem": guest.memory(),
-            "mem": used.memory,
+            "mem": usage.memory,
             "netin": 0,
             "netout": 0,
             "uptime": uptime_s(guest),
@@ -96,22 +101,22 @@ impl Call {
             }
         }
         match guest.kind {
-            Kind::Lxc => row.extend([
+            GuestKind::Lxc => row.extend([
                 ("type".to_owned(), json!("lxc")),
                 ("maxswap".to_owned(), json!(0)),
                 ("swap".to_owned(), json!(0)),
             ]),
-            Kind::Qemu if self.cluster.release.tells_pressure() => {
-                row.insert("memhost".to_owned(), used.memory_of_host.into());
+            GuestKind::Qemu if self.cluster.release.reports_pressure() => {
+                row.insert("memhost".to_owned(), usage.host_memory.into());
             }
-            Kind::Qemu => {}
+            GuestKind::Qemu => {}
         }
         if guest.is_on() {
             row.insert("pid".to_owned(), guest.pid.into());
-            if guest.kind == Kind::Qemu && self.cluster.release.tells_pressure() {
-                for (resource, [some, full]) in ["cpu", "io", "memory"].into_iter().zip(used.pressure) {
-                    row.insert(format!("pressure{resource}some"), figure(some));
-                    row.insert(format!("pressure{resource}full"), figure(full));
+            if guest.kind == GuestKind::Qemu && self.cluster.release.reports_pressure() {
+                for (resource, [some, full]) in ["cpu", "io", "memory"].into_iter().zip(usage.pressure) {
+                    row.insert(format!("pressure{resource}some"), perl_number(some));
+                    row.insert(format!("pressure{resource}full"), perl_number(full));
                 }
             }
         }
@@ -119,7 +124,7 @@ impl Call {
     }
 }
 
-fn told_by_qemu(guest: &Guest) -> [(String, Value); 6] {
+fn qemu_status_fields(guest: &ProxmoxGuest) -> [(String, Value); 6] {
     let memory = guest.memory();
     [
         ("balloon", json!(memory)),

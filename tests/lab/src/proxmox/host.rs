@@ -1,29 +1,29 @@
-//! What is told of one host: how it is, what it stores, its guests and its tasks.
+//! Host endpoints: status, storages, guests and tasks.
 
 use serde_json::{Value, json};
 
-use super::call::Call;
-use super::estate::{Guest, Kind};
-use super::refusal::{Given, Refusal};
-use super::statistics::figure;
-use super::task::Task;
-use super::workers::Worker;
+use super::inventory::{GuestKind, ProxmoxGuest};
+use super::request::ProxmoxRequestContext;
+use super::response::{ProxmoxHttpError, ProxmoxResponse};
+use super::statistics::perl_number;
+use super::task::MockProxmoxTask;
+use super::workers::ApiWorker;
 
-/// How many tasks are listed where nobody says how many.
-const TASKS_LISTED: u64 = 50;
+/// The default `limit` of a task list.
+const DEFAULT_TASK_LIMIT: u64 = 50;
 
-impl Call {
-    /// Its processors as this worker has seen them, its memory, its load. No pressure.
-    pub(super) fn host_status(&self, worker: &mut Worker) -> Value {
-        let machine = self.cluster.beneath.host(&self.estate, self.host);
-        let cpu = figure(self.cluster.share_of_host(&self.estate, self.host, worker));
+impl ProxmoxRequestContext {
+    /// Returns the host's CPU usage as this worker measured it, its memory and its load. Has no pressure values.
+    pub(super) fn host_status(&self, worker: &mut ApiWorker) -> Value {
+        let usage = self.cluster.backend.host_usage(&self.inventory, self.host);
+        let cpu = perl_number(self.cluster.host_cpu_utilization(&self.inventory, self.host, worker));
         let version = self.cluster.release.version();
         json!({
             "boot-info": { "mode": "efi", "secureboot": 0 },
             "cpu": cpu,
             "cpuinfo": {
-                "cores": machine.threads,
-                "cpus": machine.threads,
+                "cores": usage.threads,
+                "cpus": usage.threads,
                 "flags": "fpu vme de",
                 "hvm": "1",
                 "mhz": "2596.148",
@@ -35,21 +35,21 @@ impl Call {
             "idle": 0,
             "ksm": { "shared": 0 },
             "kversion": "Linux 6.17.2-1-pve lab",
-            "loadavg": machine.load.map(|load| format!("{load:.2}")),
+            "loadavg": usage.load.map(|load| format!("{load:.2}")),
             "memory": {
-                "available": machine.available,
-                "free": machine.free,
-                "total": machine.memory,
-                "used": machine.memory - machine.available,
+                "available": usage.available,
+                "free": usage.free,
+                "total": usage.memory,
+                "used": usage.memory - usage.available,
             },
             "pveversion": format!("pve-manager/{}/lab", version["version"].as_str().unwrap_or_default()),
             "rootfs": { "avail": 28_u64 << 30, "free": 28_u64 << 30, "total": 32_u64 << 30, "used": 4_u64 << 30 },
             "swap": {
-                "free": machine.swap_free,
-                "total": machine.swap,
-                "used": machine.swap - machine.swap_free,
+                "free": usage.swap_free,
+                "total": usage.swap,
+                "used": usage.swap - usage.swap_free,
             },
-            "uptime": machine.uptime_s,
+            "uptime": usage.uptime_s,
             "wait": 0,
         })
     }
@@ -77,60 +77,67 @@ impl Call {
                 "used_fraction": 0.125,
             })
         };
-        self.storages_seen().into_iter().map(row).collect()
+        self.visible_storages().into_iter().map(row).collect()
     }
 
-    /// Its guests of one kind, without what only their QEMU could tell.
-    pub(super) fn guests(&self, kind: Kind, worker: &mut Worker) -> Vec<Value> {
-        let here = |(id, guest): &(&u64, &Guest)| {
-            guest.host == self.host && guest.kind == kind && self.may(&format!("/vms/{id}"), "VM.Audit")
+    /// Lists the host's guests of one kind, without the fields that come from QEMU.
+    pub(super) fn list_guests(&self, kind: GuestKind, worker: &mut ApiWorker) -> Vec<Value> {
+        let is_listed = |(id, guest): &(&u64, &ProxmoxGuest)| {
+            guest.host == self.host && guest.kind == kind && self.has_privilege(&format!("/vms/{id}"), "VM.Audit")
         };
-        let guests = self.estate.guests.iter().filter(here);
-        guests.map(|(id, guest)| self.brief(*id, guest, worker).into()).collect()
+        let guests = self.inventory.guests.iter().filter(is_listed);
+        guests.map(|(id, guest)| self.basic_status(*id, guest, worker).into()).collect()
     }
 
-    /// Its tasks: those that have ended, unless others are asked for.
-    pub(super) fn tasks(&self) -> Result<Given, Refusal> {
-        let (runs, ended) = match self.parameters.get("source").map(String::as_str) {
+    /// Lists the host's tasks. By default, only finished ones.
+    pub(super) fn list_tasks(&self) -> Result<ProxmoxResponse, ProxmoxHttpError> {
+        let (with_active, with_finished) = match self.parameters.get("source").map(String::as_str) {
             None | Some("archive") => (false, true),
             Some("active") => (true, false),
             Some("all") => (true, true),
-            Some(other) => {
-                let text = format!("value '{other}' does not have a value in the enumeration 'archive, active, all'");
-                return Err(Refusal::parameter("source", text));
+            Some(invalid) => {
+                let text = format!("value '{invalid}' does not have a value in the enumeration 'archive, active, all'");
+                return Err(ProxmoxHttpError::invalid_parameter("source", text));
             }
         };
-        let guest = self.number("vmid")?;
-        let since = self.number("since")?;
-        let limit = usize::try_from(self.number("limit")?.unwrap_or(TASKS_LISTED)).unwrap_or(usize::MAX);
-        let all = self.may(&format!("/nodes/{}", self.host), "Sys.Audit");
-        let wanted = |task: &Task| {
+        let guest = self.integer_param("vmid")?;
+        let since = self.integer_param("since")?;
+        let limit = usize::try_from(self.integer_param("limit")?.unwrap_or(DEFAULT_TASK_LIMIT)).unwrap_or(usize::MAX);
+        let sees_all = self.has_privilege(&format!("/nodes/{}", self.host), "Sys.Audit");
+        let is_listed = |task: &MockProxmoxTask| {
             task.host == self.host
-                && (if task.has_ended() { ended } else { runs })
-                && (all || task.who == self.who)
-                && guest.is_none_or(|guest| task.guest == guest)
+                && (if task.has_ended() { with_finished } else { with_active })
+                && (sees_all || task.user == self.caller)
+                && guest.is_none_or(|guest| task.vm_id == guest)
                 && since.is_none_or(|since| task.started_s >= since)
         };
-        let rows: Vec<Value> = self.cluster.tasks.all().iter().filter(|task| wanted(task)).map(Task::listed).collect();
+        let rows: Vec<Value> = self
+            .cluster
+            .tasks
+            .all()
+            .iter()
+            .filter(|task| is_listed(task))
+            .map(MockProxmoxTask::host_list_row)
+            .collect();
         let total = rows.len();
-        Ok(Given::rows(rows.into_iter().take(limit).collect(), total))
+        Ok(ProxmoxResponse::rows(rows.into_iter().take(limit).collect(), total))
     }
 
-    /// A task that the caller may see.
-    pub(super) fn task(&self, upid: &str) -> Result<Task, Refusal> {
-        let unknown = || Refusal::parameter("upid", "no such task");
+    /// Returns a task if the caller may see it.
+    pub(super) fn find_task(&self, upid: &str) -> Result<MockProxmoxTask, ProxmoxHttpError> {
+        let unknown = || ProxmoxHttpError::invalid_parameter("upid", "no such task");
         let task = self.cluster.tasks.get(upid).filter(|task| task.host == self.host).ok_or_else(unknown)?;
-        if task.who != self.who {
-            self.estate.access.check(&self.who, &format!("/nodes/{}", self.host), &["Sys.Audit"])?;
+        if task.user != self.caller {
+            self.inventory.access.check(&self.caller, &format!("/nodes/{}", self.host), &["Sys.Audit"])?;
         }
         Ok(task)
     }
 
-    pub(super) fn task_log(&self, upid: &str) -> Result<Given, Refusal> {
-        let said = self.task(upid)?.said;
-        let said = if said.is_empty() { vec!["no content".to_owned()] } else { said };
-        let rows: Vec<Value> = said.iter().zip(1..).map(|(text, number)| json!({ "n": number, "t": text })).collect();
+    pub(super) fn task_log(&self, upid: &str) -> Result<ProxmoxResponse, ProxmoxHttpError> {
+        let lines = self.find_task(upid)?.log;
+        let lines = if lines.is_empty() { vec!["no content".to_owned()] } else { lines };
+        let rows: Vec<Value> = lines.iter().zip(1..).map(|(text, number)| json!({ "n": number, "t": text })).collect();
         let total = rows.len();
-        Ok(Given::rows(rows, total))
+        Ok(ProxmoxResponse::rows(rows, total))
     }
 }

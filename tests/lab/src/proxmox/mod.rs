@@ -1,34 +1,34 @@
-//! The Proxmox VE beneath the nodes: a program that answers the API of two hosts as the real one does.
+//! A mock Proxmox VE under the lab's nodes, which serves the API of two hosts like the real one.
 //!
-//! In the lab the nodes are virtual machines of `pve1`, beside neighbours that can be a nuisance; figures come from
-//! their real cgroups, and a start, a reset or another share is done to what really runs ([`real`]). Alone, for tests
-//! of clients, it answers for guests that are a model and says so. What it is told lies in one file ([`estate`]),
-//! which faults and tests change under it.
+//! In the lab, the nodes are VMs on `pve1`, next to noisy neighbours. Metrics come from their real cgroups, and a
+//! start, reset or CPU share change is applied to the real processes ([`real`]). In standalone mode, for client tests,
+//! the guests are simulated and reported as such. The state is in one inventory file ([`inventory`]), which faults and
+//! tests modify while the server runs.
 //!
-//! When it says what, in which words and after how long follows the real Perl of qemu-server 9.2 and pve-manager 9.2,
-//! which was run and read. Left out: everything that makes or removes something, migration of what runs, passwords,
-//! pools, pictures of the past (`rrddata`), and the counters of disks and networks, which are 0.
+//! Responses, messages and timing follow the Perl code of qemu-server 9.2 and pve-manager 9.2, which was run and read.
+//! Not implemented: creating or removing anything, live migration, passwords, pools, historical data (`rrddata`), and
+//! disk and network counters, which are 0.
 
 mod access;
-mod act;
-mod ask;
-mod beneath;
-mod call;
+mod backend;
 mod certificate;
-mod change;
 mod cluster;
-mod estate;
+mod config_update;
 mod fault;
 mod guest;
 mod host;
-mod model;
+mod inventory;
 mod neighbour;
 mod real;
-mod refusal;
 mod release;
+mod request;
+mod response;
+mod route;
 mod serve;
+mod simulation;
 mod statistics;
 mod task;
+mod vm_operation;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -39,219 +39,232 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::Serialize;
 use tokio_rustls::TlsAcceptor;
 
-pub use self::access::{Access, Grant, TOKENS, Token};
-pub use self::certificate::CertificateError;
-pub use self::estate::{Estate, EstateError, EstateFile, Guest, Ha, HostState, Kind, RUNNING, Reach, STOPPED};
-pub use self::fault::{HostFault, LOCKS};
-pub use self::neighbour::{Work, run as run_neighbour};
-pub(crate) use self::real::{change, raise};
-pub use self::release::Release;
+pub use self::access::{AccessControl, AclEntry, ProxmoxApiToken, TOKENS};
+pub use self::certificate::ProxmoxCertificateError;
+pub use self::fault::{HypervisorFault, VM_LOCKS};
+pub use self::inventory::{
+    GuestKind, HaResource, HostReachability, InventoryError, InventoryFile, ProxmoxGuest, ProxmoxHostState,
+    ProxmoxInventory, RUNNING, STOPPED,
+};
+pub use self::neighbour::{GuestWorkload, run as run_neighbour};
+pub(crate) use self::real::{change, start_proxmox};
+pub use self::release::ProxmoxRelease;
 
-use self::beneath::Beneath;
-use self::certificate::{Authority, Shown};
-use self::model::Model;
-use self::statistics::Heard;
-use self::task::Tasks;
-use self::workers::Workers;
+use self::backend::ProxmoxBackend;
+use self::certificate::{HostTlsIdentity, ProxmoxCa};
+use self::simulation::UsageSimulation;
+use self::statistics::StatisticsCache;
+use self::task::TaskHistory;
+use self::workers::ApiWorkerPool;
 use crate::lab::{Lab, LabError};
-use crate::layout::{Host, PROXMOX_PORT, Place};
+use crate::layout::{LabHypervisorHost, LabNamespace, PROXMOX_PORT};
 use crate::system::namespace::{self, NamespaceError};
 
-/// Why no Proxmox answers.
+/// Why the mock Proxmox could not start.
 #[derive(Debug, thiserror::Error)]
-pub enum ProxmoxError {
-    /// An address is not to be had, or no event loop.
+pub enum MockProxmoxError {
+    /// Binding an address or starting the runtime failed.
     #[error("cannot listen on {address}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The authority's certificate could not be written.
+    Listen { address: SocketAddr, source: std::io::Error },
+    /// The CA certificate could not be written.
     #[error("cannot write {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// Certificates.
+    File { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
-    Certificate(#[from] CertificateError),
-    /// What it is told.
+    Certificate(#[from] ProxmoxCertificateError),
+    /// The inventory file could not be accessed.
     #[error(transparent)]
-    Estate(#[from] EstateError),
-    /// A host's network.
+    Inventory(#[from] InventoryError),
+    /// A host's network namespace could not be entered.
     #[error(transparent)]
     Namespace(#[from] NamespaceError),
-    /// The lab.
     #[error(transparent)]
     Lab(#[from] LabError),
 }
 
-/// How to answer alone.
+/// Options for standalone mode.
 #[derive(Clone, Debug)]
-pub struct AloneOptions {
-    /// Where `pve1` listens; port 0 is any.
+pub struct StandaloneOptions {
+    /// The listen address of `pve1`. Port 0 selects any free port.
     pub listen: SocketAddr,
-    /// The same for `pve2`.
-    pub beside: SocketAddr,
-    /// Where the certificate goes that clients trust.
+    /// The listen address of `pve2`.
+    pub pve2_listen: SocketAddr,
+    /// Where to write the CA certificate that clients trust.
     pub ca: PathBuf,
-    /// Where the estate goes.
-    pub estate: PathBuf,
-    /// What it answers as.
-    pub release: Release,
+    /// Where to write the inventory file.
+    pub inventory: PathBuf,
+    /// The Proxmox VE release to imitate.
+    pub release: ProxmoxRelease,
 }
 
-/// Who answers where, for those who call.
+/// The connection details of a running server, for clients.
 #[derive(Clone, Debug, Serialize)]
-pub struct Serving {
+pub struct ProxmoxEndpoints {
     /// The hosts' addresses.
-    pub hosts: BTreeMap<Host, SocketAddr>,
-    /// The certificate to trust, a file.
+    pub hosts: BTreeMap<LabHypervisorHost, SocketAddr>,
+    /// The CA certificate file.
     pub ca: PathBuf,
-    /// What was told, and may be changed: [`EstateFile`].
-    pub estate: PathBuf,
+    /// The inventory file, which may be modified: [`InventoryFile`].
+    #[serde(rename = "estate")]
+    pub inventory: PathBuf,
     /// API tokens and their secrets.
     pub tokens: BTreeMap<&'static str, &'static str>,
-    /// True: the guests are a model, and no machine is behind them.
-    pub modelled: bool,
+    /// Whether the guests are simulated, with no real machines behind them.
+    #[serde(rename = "modelled")]
+    pub simulated: bool,
 }
 
-/// Answers until it is killed, for guests that are a model. Tells `ready` once it listens.
+/// Serves simulated guests until the process is killed. Calls `ready` once it listens.
 ///
 /// # Errors
-/// Before it answered anything.
-pub fn run_alone(options: AloneOptions, ready: impl FnOnce(&Serving)) -> Result<(), ProxmoxError> {
-    let bind = |address| TcpListener::bind(address).map_err(|source| ProxmoxError::Listen { address, source });
-    let listeners = [bind(options.listen)?, bind(options.beside)?];
-    let estate = EstateFile::at(options.estate);
-    estate.write(&Estate::healthy())?;
-    let serving = |addresses: [SocketAddr; 2]| Serving {
-        hosts: Host::ALL.into_iter().zip(addresses).collect(),
+/// Startup failed.
+pub fn run_standalone(
+    options: StandaloneOptions,
+    ready: impl FnOnce(&ProxmoxEndpoints),
+) -> Result<(), MockProxmoxError> {
+    let bind = |address| TcpListener::bind(address).map_err(|source| MockProxmoxError::Listen { address, source });
+    let listeners = [bind(options.listen)?, bind(options.pve2_listen)?];
+    let inventory = InventoryFile::new(options.inventory);
+    inventory.write(&ProxmoxInventory::healthy())?;
+    let endpoints = |addresses: [SocketAddr; 2]| ProxmoxEndpoints {
+        hosts: LabHypervisorHost::ALL.into_iter().zip(addresses).collect(),
         ca: options.ca.clone(),
-        estate: estate.path().to_owned(),
+        inventory: inventory.path().to_owned(),
         tokens: TOKENS.into_iter().map(|(name, secret, _)| (name, secret)).collect(),
-        modelled: true,
+        simulated: true,
     };
-    let beneath = Beneath::Model(Model::new());
-    let plan = Plan { estate: estate.clone(), lab: None, beneath, release: options.release };
-    run(plan, listeners, &options.ca, |addresses| ready(&serving(addresses)))
+    let backend = ProxmoxBackend::Simulated(UsageSimulation::new());
+    let config = ProxmoxServerConfig { inventory: inventory.clone(), lab: None, backend, release: options.release };
+    run_server(config, listeners, &options.ca, |addresses| ready(&endpoints(addresses)))
 }
 
-/// Answers for the hosts of the lab until it is killed.
+/// Serves the lab's hosts until the process is killed.
 ///
 /// # Errors
-/// Before it answered anything.
-pub fn run_hosts() -> Result<(), ProxmoxError> {
-    let lab = Lab::of_this_machine()?;
-    let bind = |host: Host| {
+/// Startup failed.
+pub fn run_hosts() -> Result<(), MockProxmoxError> {
+    let lab = Lab::local()?;
+    let bind = |host: LabHypervisorHost| {
         let address = SocketAddr::from((host.address(), PROXMOX_PORT));
-        let bound = namespace::inside(&lab.layout().namespace(Place::Host(host)), || TcpListener::bind(address))?;
-        bound.map_err(|source| ProxmoxError::Listen { address, source })
+        let bound =
+            namespace::run_inside(&lab.layout().namespace(LabNamespace::Host(host)), || TcpListener::bind(address))?;
+        bound.map_err(|source| MockProxmoxError::Listen { address, source })
     };
-    let listeners = [bind(Host::Pve1)?, bind(Host::Pve2)?];
-    let (estate, ca) = (EstateFile::at(lab.layout().proxmox()), lab.layout().certificate("pve-root-ca"));
-    let beneath = Beneath::Real(lab.cgroups().clone());
-    run(Plan { estate, lab: Some(lab), beneath, release: Release::V9 }, listeners, &ca, |_| {})
+    let listeners = [bind(LabHypervisorHost::Pve1)?, bind(LabHypervisorHost::Pve2)?];
+    let (inventory, ca) = (InventoryFile::new(lab.layout().proxmox_state()), lab.layout().certificate("pve-root-ca"));
+    let backend = ProxmoxBackend::Real(lab.cgroups().clone());
+    run_server(
+        ProxmoxServerConfig { inventory, lab: Some(lab), backend, release: ProxmoxRelease::V9 },
+        listeners,
+        &ca,
+        |_| {},
+    )
 }
 
-/// What answers.
-struct Plan {
-    estate: EstateFile,
+struct ProxmoxServerConfig {
+    inventory: InventoryFile,
     lab: Option<Lab>,
-    beneath: Beneath,
-    release: Release,
+    backend: ProxmoxBackend,
+    release: ProxmoxRelease,
 }
 
-fn run(
-    plan: Plan,
+fn run_server(
+    config: ProxmoxServerConfig,
     listeners: [TcpListener; 2],
     ca: &Path,
     ready: impl FnOnce([SocketAddr; 2]),
-) -> Result<(), ProxmoxError> {
-    let authority = Authority::new()?;
-    let [one, other] = &listeners;
-    let addresses = [address(one)?, address(other)?];
-    let station = |host, address: SocketAddr| {
-        let Shown { acceptor, fingerprint } = authority.issue(host, address.ip())?;
-        let (front, root) = (Workers::new(), Workers::new());
-        Ok::<_, ProxmoxError>(Station { address: address.ip(), acceptor, fingerprint, front, root })
+) -> Result<(), MockProxmoxError> {
+    let cert_authority = ProxmoxCa::new()?;
+    let [pve1, pve2] = &listeners;
+    let addresses = [local_address(pve1)?, local_address(pve2)?];
+    let host_server = |host, address: SocketAddr| {
+        let HostTlsIdentity { acceptor, fingerprint } = cert_authority.issue(host, address.ip())?;
+        let (proxy_workers, root_workers) = (ApiWorkerPool::new(), ApiWorkerPool::new());
+        Ok::<_, MockProxmoxError>(HostServer {
+            address: address.ip(),
+            acceptor,
+            fingerprint,
+            proxy_workers,
+            root_workers,
+        })
     };
-    let stations = [station(Host::Pve1, addresses[0])?, station(Host::Pve2, addresses[1])?];
-    std::fs::write(ca, &authority.pem).map_err(|source| ProxmoxError::File { path: ca.to_owned(), source })?;
-    let Plan { estate, lab, beneath, release } = plan;
-    let (heard, tasks, turns) = (Heard::default(), Tasks::default(), Mutex::default());
-    let cluster = Arc::new(Cluster { estate, lab, beneath, release, stations, heard, tasks, turns });
-    let failed = |source| ProxmoxError::Listen { address: addresses[0], source };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let host_servers =
+        [host_server(LabHypervisorHost::Pve1, addresses[0])?, host_server(LabHypervisorHost::Pve2, addresses[1])?];
+    std::fs::write(ca, &cert_authority.pem).map_err(|source| MockProxmoxError::File { path: ca.to_owned(), source })?;
+    let ProxmoxServerConfig { inventory, lab, backend, release } = config;
+    let (statistics, tasks, guest_locks) = (StatisticsCache::default(), TaskHistory::default(), Mutex::default());
+    let cluster =
+        Arc::new(ProxmoxCluster { inventory, lab, backend, release, host_servers, statistics, tasks, guest_locks });
+    let listen_error = |source| MockProxmoxError::Listen { address: addresses[0], source };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(listen_error)?;
     runtime.block_on(async {
-        for (host, listener) in Host::ALL.into_iter().zip(listeners) {
+        for (host, listener) in LabHypervisorHost::ALL.into_iter().zip(listeners) {
             let nonblocking = listener.set_nonblocking(true).and_then(|()| tokio::net::TcpListener::from_std(listener));
-            tokio::spawn(serve::serve(Arc::clone(&cluster), host, nonblocking.map_err(failed)?));
-            tokio::spawn(statistics::keep_telling(Arc::clone(&cluster), host));
+            tokio::spawn(serve::serve(Arc::clone(&cluster), host, nonblocking.map_err(listen_error)?));
+            tokio::spawn(statistics::run_broadcasts(Arc::clone(&cluster), host));
         }
         ready(addresses);
         std::future::pending().await
     })
 }
 
-fn address(listener: &TcpListener) -> Result<SocketAddr, ProxmoxError> {
-    let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
-    listener.local_addr().map_err(|source| ProxmoxError::Listen { address: nowhere, source })
+fn local_address(listener: &TcpListener) -> Result<SocketAddr, MockProxmoxError> {
+    let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
+    listener.local_addr().map_err(|source| MockProxmoxError::Listen { address: unspecified, source })
 }
 
-/// What both hosts know.
-struct Cluster {
-    estate: EstateFile,
-    /// What really runs; none where the guests are a model.
+/// The state that both hosts share.
+struct ProxmoxCluster {
+    inventory: InventoryFile,
+    /// The running lab, or `None` if the guests are simulated.
     lab: Option<Lab>,
-    beneath: Beneath,
-    release: Release,
-    stations: [Station; 2],
-    heard: Heard,
-    tasks: Tasks,
-    /// By a guest's number: held by the task that changes it.
-    turns: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
+    backend: ProxmoxBackend,
+    release: ProxmoxRelease,
+    host_servers: [HostServer; 2],
+    statistics: StatisticsCache,
+    tasks: TaskHistory,
+    /// Per-guest locks by VM ID, held by the task that changes the guest.
+    guest_locks: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-/// One host: where it is, and who answers there.
-struct Station {
+/// One host's address, TLS identity and worker pools.
+struct HostServer {
     address: IpAddr,
     acceptor: TlsAcceptor,
     fingerprint: String,
-    /// They take the calls.
-    front: Workers,
-    /// They do what only root may.
-    root: Workers,
+    /// The workers that accept requests.
+    proxy_workers: ApiWorkerPool,
+    /// The workers that handle root-only operations.
+    root_workers: ApiWorkerPool,
 }
 
-impl Cluster {
-    fn station(&self, host: Host) -> &Station {
-        let [one, other] = &self.stations;
-        if host == Host::Pve1 { one } else { other }
+impl ProxmoxCluster {
+    fn host_server(&self, host: LabHypervisorHost) -> &HostServer {
+        let [pve1, pve2] = &self.host_servers;
+        if host == LabHypervisorHost::Pve1 { pve1 } else { pve2 }
     }
 
-    fn turn_of(&self, id: u64) -> Arc<tokio::sync::Mutex<()>> {
-        Arc::clone(self.turns.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default())
+    fn guest_lock(&self, id: u64) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(self.guest_locks.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default())
     }
 
-    /// Changes a guest, and in the lab what runs in it.
-    async fn alter(self: &Arc<Self>, id: u64, change: impl FnOnce(&mut Guest) + Send + 'static) -> Result<(), String> {
+    /// Updates a guest in the inventory and, in the lab, its real processes.
+    async fn update_guest(
+        self: &Arc<Self>,
+        id: u64,
+        change: impl FnOnce(&mut ProxmoxGuest) + Send + 'static,
+    ) -> Result<(), String> {
         let cluster = Arc::clone(self);
-        let altered = tokio::task::spawn_blocking(move || {
-            let change = |estate: &mut Estate| {
-                if let Some(guest) = estate.guests.get_mut(&id) {
+        let task = tokio::task::spawn_blocking(move || {
+            let change = |inventory: &mut ProxmoxInventory| {
+                if let Some(guest) = inventory.guests.get_mut(&id) {
                     change(guest);
                 }
             };
             match &cluster.lab {
                 Some(lab) => real::change(lab, change),
-                None => cluster.estate.change(change).map(drop).map_err(LabError::from),
+                None => cluster.inventory.change(change).map(drop).map_err(LabError::from),
             }
         });
-        altered.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        task.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -1,10 +1,8 @@
-//! The lab's side of the Proxmox: what the estate says of a host or a guest, done to its cgroup, its processes and its
-//! cable.
+//! Applies the inventory to the real lab: the cgroups, processes and network links of hosts and guests.
 //!
-//! `pve1` is a cgroup with a limit of memory, and a quota of processor time while its guests are a nuisance, so that
-//! this machine keeps the rest. Each guest is a cgroup below it with the share that its configuration names. Promised:
-//! what somebody else broke in a node, as the fault `freeze` does, is left alone until the machine is reset. Left out:
-//! moving the processes of a guest that migrates; only its configuration does.
+//! `pve1` is a cgroup with a memory limit, and with a CPU quota while its guests are noisy, so that this machine keeps
+//! the rest. Each guest is a child cgroup with its configured share. Other faults in a node, such as `freeze`, are left
+//! alone until the VM is reset. A migration moves only a guest's configuration, not its processes.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,48 +11,51 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::access::TOKENS;
-use super::beneath::guest_cgroup;
-use super::estate::{Estate, EstateFile, Guest, RUNNING, Reach, STOPPED};
-use super::neighbour::{Work, nuisance_cgroup};
-use crate::fault::Fault;
-use crate::lab::{LOOK_AGAIN, Lab, LabError};
-use crate::layout::{Host, PROXMOX_PORT, Place, host_cgroup};
-use crate::system::network::{self, NetworkError};
-use crate::system::process::leave_running;
+use super::backend::guest_cgroup;
+use super::inventory::{HostReachability, InventoryFile, ProxmoxGuest, ProxmoxInventory, RUNNING, STOPPED};
+use super::neighbour::{GuestWorkload, workload_cgroup};
+use crate::fault::LabFault;
+use crate::lab::{Lab, LabError, POLL_INTERVAL};
+use crate::layout::{LabHypervisorHost, LabNamespace, PROXMOX_PORT, host_cgroup};
+use crate::system::network::{self, LabNetworkError};
+use crate::system::process::spawn_detached;
 use crate::system::{namespace, throttle};
 
-/// What `pve1` has for all its guests, in bytes.
-const MEMORY: u64 = 8 << 30;
-/// What its guests have of one processor, in percent, while some of them burn.
-const NOISY_PERCENT: u32 = 100;
-/// For both hosts to answer after their start.
-const READY_WITHIN: Duration = Duration::from_secs(20);
+/// The memory that `pve1` has for all its guests, in bytes.
+const HOST_MEMORY_BYTES: u64 = 8 << 30;
+/// The CPU quota of its guests while some of them burn CPU, in percent of one CPU.
+const NOISY_CPU_QUOTA_PERCENT: u32 = 100;
+/// How long both hosts may take to accept connections after they start.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Makes the hosts and every guest but the nodes, and starts the program that answers.
-pub(crate) fn raise(lab: &Lab) -> Result<(), LabError> {
-    let (cgroups, file) = (lab.cgroups(), EstateFile::at(lab.layout().proxmox()));
-    let host = host_cgroup(Host::Pve1);
+/// Creates the hosts and all guests except the nodes, and starts the API server process.
+pub(crate) fn start_proxmox(lab: &Lab) -> Result<(), LabError> {
+    let (cgroups, file) = (lab.cgroups(), InventoryFile::new(lab.layout().proxmox_state()));
+    let host = host_cgroup(LabHypervisorHost::Pve1);
     cgroups.create(&host)?;
-    // It has what three nodes would have beside the ops host.
-    throttle::share(cgroups, &host, 3 * throttle::usual_share(cgroups))?;
-    throttle::memory(cgroups, &host, MEMORY)?;
-    let estate = Estate::healthy();
-    for (id, guest) in &estate.guests {
+    // The host gets the share of three nodes, relative to the ops host.
+    throttle::set_cpu_weight(cgroups, &host, 3 * throttle::default_cpu_weight(cgroups))?;
+    throttle::set_memory_limit(cgroups, &host, HOST_MEMORY_BYTES)?;
+    let inventory = ProxmoxInventory::healthy();
+    for (id, guest) in &inventory.guests {
         cgroups.create(&guest_cgroup(*id))?;
-        weigh(lab, *id, guest)?;
-        if lab.layout().nodes().all(|node| node.vm() != *id) && guest.is_on() {
-            start(lab, *id, Work::Idle)?;
+        set_cpu_weight(lab, *id, guest)?;
+        if lab.layout().nodes().all(|node| node.vm_id() != *id) && guest.is_on() {
+            start_workload(lab, *id, GuestWorkload::Idle)?;
         }
     }
-    file.write(&estate)?;
+    file.write(&inventory)?;
     write_secrets(lab)?;
-    let mut command = Command::new(lab.program_file());
-    command.args(["exec", "--detach", Host::Pve2.name(), "--"]).arg(lab.program_file()).arg("proxmox-hosts");
-    leave_running(command, &lab.layout().proxmox_log())?;
-    await_answers(lab)
+    let mut command = Command::new(lab.binary_path());
+    command
+        .args(["exec", "--detach", LabHypervisorHost::Pve2.name(), "--"])
+        .arg(lab.binary_path())
+        .arg("proxmox-hosts");
+    spawn_detached(command, &lab.layout().proxmox_log())?;
+    wait_until_listening(lab)
 }
 
-/// Each token's secret in a file that root alone may read, as `defib` wants it: `pki/pve-watch.secret`.
+/// Writes each token's secret to a root-only file, as `defib` requires: `pki/pve-watch.secret`.
 fn write_secrets(lab: &Lab) -> Result<(), LabError> {
     for (name, secret, _) in TOKENS {
         let path = lab.layout().proxmox_secret(name.rsplit('!').next().unwrap_or(name));
@@ -65,58 +66,63 @@ fn write_secrets(lab: &Lab) -> Result<(), LabError> {
     Ok(())
 }
 
-fn await_answers(lab: &Lab) -> Result<(), LabError> {
-    let began = Instant::now();
-    let answers = |host: Host| {
+fn wait_until_listening(lab: &Lab) -> Result<(), LabError> {
+    let started = Instant::now();
+    let is_listening = |host: LabHypervisorHost| {
         let address = (host.address(), PROXMOX_PORT).into();
-        std::net::TcpStream::connect_timeout(&address, LOOK_AGAIN).is_ok()
+        std::net::TcpStream::connect_timeout(&address, POLL_INTERVAL).is_ok()
     };
-    let ops = lab.layout().namespace(Place::Ops);
-    while !namespace::inside(&ops, || Host::ALL.into_iter().all(answers)).map_err(NetworkError::from)? {
-        if began.elapsed() > READY_WITHIN {
-            return Err(LabError::Silent(lab.layout().proxmox_log()));
+    let ops = lab.layout().namespace(LabNamespace::Ops);
+    while !namespace::run_inside(&ops, || LabHypervisorHost::ALL.into_iter().all(is_listening))
+        .map_err(LabNetworkError::from)?
+    {
+        if started.elapsed() > STARTUP_TIMEOUT {
+            return Err(LabError::ProxmoxUnresponsive(lab.layout().proxmox_log()));
         }
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// Changes the estate, and then what runs.
-pub(crate) fn change(lab: &Lab, change: impl FnOnce(&mut Estate)) -> Result<(), LabError> {
-    let (before, after) = EstateFile::at(lab.layout().proxmox()).change(change)?;
-    realise(lab, &before, &after)
+/// Updates the inventory, and then the real processes.
+pub(crate) fn change(lab: &Lab, change: impl FnOnce(&mut ProxmoxInventory)) -> Result<(), LabError> {
+    let (before, after) = InventoryFile::new(lab.layout().proxmox_state()).change(change)?;
+    apply_diff(lab, &before, &after)
 }
 
-/// Does to hosts and guests what differs between two estates. A nuisance begins last and ends first, and the quota
-/// holds for all of its time: else it would take this machine, and this program with it.
-fn realise(lab: &Lab, before: &Estate, after: &Estate) -> Result<(), LabError> {
-    for host in Host::ALL.into_iter().filter(|host| before.reaches(*host) != after.reaches(*host)) {
-        network::set_port(lab.layout(), Place::Host(host), after.reaches(host))?;
+/// Applies the difference between two inventories to hosts and guests. Fault workloads start last and stop first, and
+/// the quota covers their whole run. Otherwise they would starve this machine and this process.
+fn apply_diff(lab: &Lab, before: &ProxmoxInventory, after: &ProxmoxInventory) -> Result<(), LabError> {
+    for host in
+        LabHypervisorHost::ALL.into_iter().filter(|host| before.is_reachable(*host) != after.is_reachable(*host))
+    {
+        network::set_link(lab.layout(), LabNamespace::Host(host), after.is_reachable(host))?;
     }
-    let set_quota = |percent| throttle::processor(lab.cgroups(), &host_cgroup(Host::Pve1), percent);
-    let is_noisy = |estate: &Estate| estate.guests.values().any(|guest| guest.work == Work::Burn);
+    let set_quota = |percent| throttle::set_cpu_quota(lab.cgroups(), &host_cgroup(LabHypervisorHost::Pve1), percent);
+    let is_noisy =
+        |inventory: &ProxmoxInventory| inventory.guests.values().any(|guest| guest.workload == GuestWorkload::BurnCpu);
     if is_noisy(after) {
-        set_quota(Some(NOISY_PERCENT))?;
+        set_quota(Some(NOISY_CPU_QUOTA_PERCENT))?;
     }
     let pairs = || after.guests.iter().filter_map(|(id, guest)| Some((*id, before.guests.get(id)?, guest)));
-    let busy_otherwise = || pairs().filter(|(_, old, guest)| old.work != guest.work);
-    for (id, ..) in busy_otherwise() {
-        lab.cgroups().kill_all(&nuisance_cgroup(id))?;
+    let changed_workloads = || pairs().filter(|(_, old, guest)| old.workload != guest.workload);
+    for (id, ..) in changed_workloads() {
+        lab.cgroups().kill_all(&workload_cgroup(id))?;
     }
     for (id, old, guest) in pairs() {
-        if (old.share(), old.work) != (guest.share(), guest.work) {
-            weigh(lab, id, guest)?;
+        if (old.cpu_units(), old.workload) != (guest.cpu_units(), guest.workload) {
+            set_cpu_weight(lab, id, guest)?;
         }
         if old.config.get("cpulimit") != guest.config.get("cpulimit") {
-            limit(lab, id, guest)?;
+            set_cpu_limit(lab, id, guest)?;
         }
         let reset = old.boots != guest.boots;
-        if let Some(next) = Turn::between(power(before, old), power(after, guest), reset) {
-            turn(lab, id, next)?;
+        if let Some(transition) = PowerTransition::between(run_state(before, old), run_state(after, guest), reset) {
+            apply_transition(lab, id, transition)?;
         }
     }
-    for (id, _, guest) in busy_otherwise().filter(|(_, _, guest)| guest.work != Work::Idle) {
-        start(lab, id, guest.work)?;
+    for (id, _, guest) in changed_workloads().filter(|(_, _, guest)| guest.workload != GuestWorkload::Idle) {
+        start_workload(lab, id, guest.workload)?;
     }
     if is_noisy(before) && !is_noisy(after) {
         set_quota(None)?;
@@ -124,88 +130,87 @@ fn realise(lab: &Lab, before: &Estate, after: &Estate) -> Result<(), LabError> {
     Ok(())
 }
 
-/// What a guest's processes may do.
+/// The run state of a guest's processes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Power {
+enum GuestRunState {
     Off,
-    Still,
+    Frozen,
     On,
 }
 
-fn power(estate: &Estate, guest: &Guest) -> Power {
-    let dead = estate.hosts.get(&guest.host).is_some_and(|host| host.reach == Reach::Lost);
+fn run_state(inventory: &ProxmoxInventory, guest: &ProxmoxGuest) -> GuestRunState {
+    let dead = inventory.hosts.get(&guest.host).is_some_and(|host| host.reachability == HostReachability::Down);
     match guest.state.as_str() {
-        // One that stands before its first instruction has nothing that runs either.
-        STOPPED | "prelaunch" | "shutdown" => Power::Off,
-        RUNNING if !guest.hung && !dead => Power::On,
-        _ => Power::Still,
+        // A guest in `prelaunch` has nothing running either.
+        STOPPED | "prelaunch" | "shutdown" => GuestRunState::Off,
+        RUNNING if !guest.hung && !dead => GuestRunState::On,
+        _ => GuestRunState::Frozen,
     }
 }
 
-/// What is done to a guest's processes.
+/// An operation on a guest's processes.
 #[derive(Clone, Copy)]
-enum Turn {
-    On,
-    Off,
+enum PowerTransition {
+    PowerOn,
+    PowerOff,
     Reset,
-    Still,
-    Go,
+    Freeze,
+    Thaw,
 }
 
-impl Turn {
-    /// What leads from one to the other.
-    fn between(before: Power, after: Power, reset: bool) -> Option<Self> {
+impl PowerTransition {
+    /// Returns the transition from `before` to `after`, if one is needed.
+    fn between(before: GuestRunState, after: GuestRunState, reset: bool) -> Option<Self> {
         match (before, after) {
-            (Power::On | Power::Still, Power::On) if reset => Some(Self::Reset),
-            (Power::Still, Power::On) => Some(Self::Go),
-            (Power::Off, Power::On) => Some(Self::On),
-            (Power::On, Power::Still) => Some(Self::Still),
-            (Power::On | Power::Still, Power::Off) => Some(Self::Off),
+            (GuestRunState::On | GuestRunState::Frozen, GuestRunState::On) if reset => Some(Self::Reset),
+            (GuestRunState::Frozen, GuestRunState::On) => Some(Self::Thaw),
+            (GuestRunState::Off, GuestRunState::On) => Some(Self::PowerOn),
+            (GuestRunState::On, GuestRunState::Frozen) => Some(Self::Freeze),
+            (GuestRunState::On | GuestRunState::Frozen, GuestRunState::Off) => Some(Self::PowerOff),
             _ => None,
         }
     }
 }
 
-fn turn(lab: &Lab, id: u64, turn: Turn) -> Result<(), LabError> {
-    if let Some(node) = lab.layout().nodes().find(|node| node.vm() == id) {
-        return match turn {
-            Turn::On => lab.power_on(node),
-            Turn::Off => lab.power_off(node),
-            Turn::Reset => lab.reboot(node),
-            Turn::Still => lab.break_(Fault::Freeze(node)),
-            Turn::Go => lab.mend(Fault::Freeze(node)),
+fn apply_transition(lab: &Lab, id: u64, apply_transition: PowerTransition) -> Result<(), LabError> {
+    if let Some(node) = lab.layout().nodes().find(|node| node.vm_id() == id) {
+        return match apply_transition {
+            PowerTransition::PowerOn => lab.power_on(node),
+            PowerTransition::PowerOff => lab.power_off(node),
+            PowerTransition::Reset => lab.reboot(node),
+            PowerTransition::Freeze => lab.inject_fault(LabFault::Freeze(node)),
+            PowerTransition::Thaw => lab.remove_fault(LabFault::Freeze(node)),
         };
     }
     let (cgroups, name) = (lab.cgroups(), guest_cgroup(id));
-    match turn {
-        Turn::Still => Ok(cgroups.freeze(&name)?),
-        Turn::Go => Ok(cgroups.thaw(&name)?),
-        Turn::Off => Ok(cgroups.kill_all(&name)?),
-        Turn::On | Turn::Reset => {
+    match apply_transition {
+        PowerTransition::Freeze => Ok(cgroups.freeze(&name)?),
+        PowerTransition::Thaw => Ok(cgroups.thaw(&name)?),
+        PowerTransition::PowerOff => Ok(cgroups.kill_all(&name)?),
+        PowerTransition::PowerOn | PowerTransition::Reset => {
             cgroups.kill_all(&name)?;
-            start(lab, id, Work::Idle)
+            start_workload(lab, id, GuestWorkload::Idle)
         }
     }
 }
 
-/// Has a guest count against the others as its configuration and its work say.
-fn weigh(lab: &Lab, id: u64, guest: &Guest) -> Result<(), LabError> {
-    let usual = throttle::usual_share(lab.cgroups());
-    Ok(throttle::share(lab.cgroups(), &guest_cgroup(id), guest.weight(usual))?)
+/// Sets a guest's CPU weight from its configuration and workload.
+fn set_cpu_weight(lab: &Lab, id: u64, guest: &ProxmoxGuest) -> Result<(), LabError> {
+    let default_share = throttle::default_cpu_weight(lab.cgroups());
+    Ok(throttle::set_cpu_weight(lab.cgroups(), &guest_cgroup(id), guest.weight(default_share))?)
 }
 
-/// Gives a guest the limit that its configuration names. A v1 quota may not be above that of the host, so a limit of
-/// more processors counts as one.
-fn limit(lab: &Lab, id: u64, guest: &Guest) -> Result<(), LabError> {
-    let limit = guest.number("cpulimit").filter(|limit| *limit > 0.0);
+/// Sets a guest's configured CPU limit. A cgroup v1 quota may not exceed the host's, so the limit is capped at one CPU.
+fn set_cpu_limit(lab: &Lab, id: u64, guest: &ProxmoxGuest) -> Result<(), LabError> {
+    let limit = guest.config_number("cpulimit").filter(|limit| *limit > 0.0);
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 1 and a hundred")]
-    let percent = limit.map(|limit| (limit * 100.0).clamp(1.0, f64::from(NOISY_PERCENT)) as u32);
-    Ok(throttle::processor(lab.cgroups(), &guest_cgroup(id), percent)?)
+    let percent = limit.map(|limit| (limit * 100.0).clamp(1.0, f64::from(NOISY_CPU_QUOTA_PERCENT)) as u32);
+    Ok(throttle::set_cpu_quota(lab.cgroups(), &guest_cgroup(id), percent)?)
 }
 
-fn start(lab: &Lab, id: u64, work: Work) -> Result<(), LabError> {
-    let mut command = Command::new(lab.program_file());
-    command.args(["neighbour", &id.to_string(), work.name()]);
-    leave_running(command, &lab.layout().proxmox_log())?;
+fn start_workload(lab: &Lab, id: u64, workload: GuestWorkload) -> Result<(), LabError> {
+    let mut command = Command::new(lab.binary_path());
+    command.args(["neighbour", &id.to_string(), workload.name()]);
+    spawn_detached(command, &lab.layout().proxmox_log())?;
     Ok(())
 }

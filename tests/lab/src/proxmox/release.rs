@@ -1,26 +1,25 @@
-//! Which Proxmox VE answers: what a client must bear differs between releases.
+//! The Proxmox VE release that the mock imitates. Clients must tolerate the differences between releases.
 
 use serde_json::{Value, json};
 
-/// A release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Release {
-    /// 8.3: a refusal's text is in the status line alone, and no pressure is told.
+pub enum ProxmoxRelease {
+    /// 8.3: error text is only in the status line, and pressure is not reported.
     V8,
     /// 9.2
     V9,
 }
 
-impl Release {
-    pub(super) fn tells_why_in_the_body(self) -> bool {
+impl ProxmoxRelease {
+    pub(super) fn has_error_message_in_body(self) -> bool {
         self == Self::V9
     }
 
-    pub(super) fn tells_pressure(self) -> bool {
+    pub(super) fn reports_pressure(self) -> bool {
         self == Self::V9
     }
 
-    /// As `/version` has it.
+    /// Returns the body of `/version`.
     pub(super) fn version(self) -> Value {
         let (release, version) = match self {
             Self::V8 => ("8.3", "8.3.5"),

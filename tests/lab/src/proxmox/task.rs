@@ -1,6 +1,6 @@
-//! Tasks: what a call begins and does not wait for. Its answer is the task's id; whether it was done stands in its end.
+//! Asynchronous Proxmox tasks. A request returns the task's UPID, and the task's exit status gives the result.
 //!
-//! Bounded: the oldest are forgotten.
+//! The history is bounded: the oldest tasks are dropped.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -8,40 +8,38 @@ use std::sync::{Mutex, PoisonError};
 use serde_json::{Map, Value, json};
 
 use crate::lab::unix_ms;
-use crate::layout::Host;
+use crate::layout::LabHypervisorHost;
 
-/// So many are remembered.
-const TASKS_MAX: usize = 1000;
-/// Where the process ids of tasks begin.
+const MAX_TASKS: usize = 1000;
+/// The PID of the first task.
 const FIRST_PID: u64 = 20_000;
-/// What a task says that did all of it.
-const DONE: &str = "OK";
+/// The exit status of a successful task.
+const EXIT_OK: &str = "OK";
 
-/// A task.
 #[derive(Clone, Debug)]
-pub(super) struct Task {
+pub(super) struct MockProxmoxTask {
     pub(super) upid: String,
-    pub(super) host: Host,
+    pub(super) host: LabHypervisorHost,
     /// Such as `qmstart`.
     kind: &'static str,
-    /// Of the guest that it is about.
-    pub(super) guest: u64,
-    /// The user or the token that began it.
-    pub(super) who: String,
+    /// The VM ID.
+    pub(super) vm_id: u64,
+    /// The user or token that started the task.
+    pub(super) user: String,
     pid: u64,
     pub(super) started_s: u64,
-    /// When, and how.
-    ended: Option<(u64, String)>,
-    pub(super) said: Vec<String>,
+    /// The end time and the exit status.
+    exit: Option<(u64, String)>,
+    pub(super) log: Vec<String>,
 }
 
-impl Task {
-    /// As its own status shows it.
+impl MockProxmoxTask {
+    /// Returns the body of the task's status endpoint.
     pub(super) fn status(&self) -> Value {
-        let mut row = self.row();
-        let status = match &self.ended {
-            Some((_, end)) => {
-                row.insert("exitstatus".to_owned(), json!(end));
+        let mut row = self.base_row();
+        let status = match &self.exit {
+            Some((_, exit_status)) => {
+                row.insert("exitstatus".to_owned(), json!(exit_status));
                 "stopped"
             }
             None => "running",
@@ -50,36 +48,36 @@ impl Task {
         row.into()
     }
 
-    /// As a host's list shows it.
-    pub(super) fn listed(&self) -> Value {
-        let mut row = self.with_end();
+    /// Returns the row for a host's task list.
+    pub(super) fn host_list_row(&self) -> Value {
+        let mut row = self.row_with_exit();
         row.entry("status").or_insert(json!("RUNNING"));
         row.into()
     }
 
-    /// As the cluster's list shows it: one that runs has no status there.
-    pub(super) fn listed_by_cluster(&self) -> Value {
-        let mut row = self.with_end();
-        row.insert("saved".to_owned(), json!(if self.ended.is_some() { "1" } else { "0" }));
+    /// Returns the row for the cluster's task list, in which a running task has no status.
+    pub(super) fn cluster_list_row(&self) -> Value {
+        let mut row = self.row_with_exit();
+        row.insert("saved".to_owned(), json!(if self.exit.is_some() { "1" } else { "0" }));
         row.into()
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.ended.is_some()
+        self.exit.is_some()
     }
 
-    fn with_end(&self) -> Map<String, Value> {
-        let mut row = self.row();
-        if let Some((at, end)) = &self.ended {
-            row.insert("endtime".to_owned(), json!(at));
-            row.insert("status".to_owned(), json!(end));
+    fn row_with_exit(&self) -> Map<String, Value> {
+        let mut row = self.base_row();
+        if let Some((ended_s, exit_status)) = &self.exit {
+            row.insert("endtime".to_owned(), json!(ended_s));
+            row.insert("status".to_owned(), json!(exit_status));
         }
         row
     }
 
-    fn row(&self) -> Map<String, Value> {
+    fn base_row(&self) -> Map<String, Value> {
         let mut row = Map::new();
-        let (user, token) = self.who.split_once('!').map_or((self.who.as_str(), None), |(user, id)| (user, Some(id)));
+        let (user, token) = self.user.split_once('!').map_or((self.user.as_str(), None), |(user, id)| (user, Some(id)));
         for (key, value) in [
             ("upid", json!(self.upid)),
             ("node", json!(self.host)),
@@ -87,7 +85,7 @@ impl Task {
             ("pstart", json!(self.pid)),
             ("starttime", json!(self.started_s)),
             ("type", json!(self.kind)),
-            ("id", json!(self.guest.to_string())),
+            ("id", json!(self.vm_id.to_string())),
             ("user", json!(user)),
         ] {
             row.insert(key.to_owned(), value);
@@ -99,40 +97,53 @@ impl Task {
     }
 }
 
-/// All that are remembered, the newest first.
+/// The task history, newest first.
 #[derive(Default)]
-pub(super) struct Tasks(Mutex<VecDeque<Task>>);
+pub(super) struct TaskHistory(Mutex<VecDeque<MockProxmoxTask>>);
 
-impl Tasks {
-    /// Notes one that begins; gives its id.
-    pub(super) fn begin(&self, host: Host, kind: &'static str, guest: u64, who: &str) -> String {
+impl TaskHistory {
+    /// Records a new task and returns its UPID.
+    pub(super) fn begin(&self, host: LabHypervisorHost, kind: &'static str, vm_id: u64, user: &str) -> String {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let pid = tasks.front().map_or(FIRST_PID, |newest| newest.pid + 1);
         let started_s = unix_ms() / 1000;
-        let upid = format!("UPID:{host}:{pid:08X}:{pid:08X}:{started_s:08X}:{kind}:{guest}:{who}:");
-        let (who, said) = (who.to_owned(), Vec::new());
-        tasks.push_front(Task { upid: upid.clone(), host, kind, guest, who, pid, started_s, ended: None, said });
-        tasks.truncate(TASKS_MAX);
+        let upid = format!("UPID:{host}:{pid:08X}:{pid:08X}:{started_s:08X}:{kind}:{vm_id}:{user}:");
+        let (user, log) = (user.to_owned(), Vec::new());
+        tasks.push_front(MockProxmoxTask {
+            upid: upid.clone(),
+            host,
+            kind,
+            vm_id,
+            user,
+            pid,
+            started_s,
+            exit: None,
+            log,
+        });
+        tasks.truncate(MAX_TASKS);
         upid
     }
 
-    /// Notes how one ended.
-    pub(super) fn end(&self, upid: &str, end: Result<(), String>) {
+    /// Records a task's result.
+    pub(super) fn finish(&self, upid: &str, finish: Result<(), String>) {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(task) = tasks.iter_mut().find(|task| task.upid == upid) {
-            let end = end.err().unwrap_or_else(|| DONE.to_owned());
-            task.said.push(if end == DONE { "TASK OK".to_owned() } else { format!("TASK ERROR: {end}") });
-            task.ended = Some((unix_ms() / 1000, end));
+            let exit_status = finish.err().unwrap_or_else(|| EXIT_OK.to_owned());
+            task.log.push(if exit_status == EXIT_OK {
+                "TASK OK".to_owned()
+            } else {
+                format!("TASK ERROR: {exit_status}")
+            });
+            task.exit = Some((unix_ms() / 1000, exit_status));
         }
     }
 
-    /// The one of this id.
-    pub(super) fn get(&self, upid: &str) -> Option<Task> {
+    pub(super) fn get(&self, upid: &str) -> Option<MockProxmoxTask> {
         self.all().into_iter().find(|task| task.upid == upid)
     }
 
-    /// All of them, the newest first.
-    pub(super) fn all(&self) -> Vec<Task> {
+    /// Returns all tasks, newest first.
+    pub(super) fn all(&self) -> Vec<MockProxmoxTask> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }
@@ -142,25 +153,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_is_told_in_three_ways() {
-        let tasks = Tasks::default();
-        let upid = tasks.begin(Host::Pve1, "qmreset", 101, "root@pam!all");
+    fn renders_task_status_and_both_list_rows() {
+        let tasks = TaskHistory::default();
+        let upid = tasks.begin(LabHypervisorHost::Pve1, "qmreset", 101, "root@pam!all");
         assert!(
             upid.starts_with("UPID:pve1:00004E20:00004E20:") && upid.ends_with(":qmreset:101:root@pam!all:"),
             "{upid}"
         );
-        let runs = tasks.get(&upid).unwrap();
-        assert_eq!((&runs.status()["status"], &runs.listed()["status"]), (&json!("running"), &json!("RUNNING")));
-        assert_eq!(runs.listed_by_cluster().get("status"), None);
-        tasks.end(&upid, Err("VM is locked (backup)".to_owned()));
-        let ended = tasks.get(&upid).unwrap();
-        let status = ended.status();
+        let running = tasks.get(&upid).unwrap();
+        assert_eq!(
+            (&running.status()["status"], &running.host_list_row()["status"]),
+            (&json!("running"), &json!("RUNNING"))
+        );
+        assert_eq!(running.cluster_list_row().get("status"), None);
+        tasks.finish(&upid, Err("VM is locked (backup)".to_owned()));
+        let finished = tasks.get(&upid).unwrap();
+        let status = finished.status();
         assert_eq!((&status["status"], &status["exitstatus"]), (&json!("stopped"), &json!("VM is locked (backup)")));
         assert_eq!(
             (&status["user"], &status["tokenid"], &status["id"]),
             (&json!("root@pam"), &json!("all"), &json!("101"))
         );
-        assert_eq!(ended.listed()["status"], "VM is locked (backup)");
-        assert_ne!(tasks.begin(Host::Pve1, "qmreset", 101, "root@pam!all"), upid);
+        assert_eq!(finished.host_list_row()["status"], "VM is locked (backup)");
+        assert_ne!(tasks.begin(LabHypervisorHost::Pve1, "qmreset", 101, "root@pam!all"), upid);
     }
 }

@@ -1,7 +1,7 @@
-//! The processes that answer: three of each kind on a host, each with one call at a time and a memory of its own.
+//! The API worker processes: three of each kind per host, each with its own state and one request at a time.
 //!
-//! Two things that clients meet come from them. A worker tells the processor time since *its own* last look, so its
-//! first answer is 0. And three calls that wait for dead machines leave nobody for a fourth.
+//! Clients observe two effects. A worker reports CPU usage since *its own* last sample, so its first value is 0. And
+//! three requests that wait for dead VMs leave no worker for a fourth.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -9,75 +9,75 @@ use std::time::Instant;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Workers of one kind on a host.
-const WORKERS: usize = 3;
-/// After so many calls another one takes its place, which remembers nothing.
-const CALLS_MAX: u32 = 1000;
-/// A figure counts for so many seconds of one processor, before it is taken anew.
-const FIGURE_FOR_S: f64 = 10.0;
+/// Workers of one kind per host.
+const POOL_SIZE: usize = 3;
+/// After this many requests, a worker is replaced by one with empty state.
+const MAX_REQUESTS_PER_WORKER: u32 = 1000;
+/// A CPU sample is reused until this many CPU-seconds of the host have passed.
+const SAMPLE_TTL_CPU_S: f64 = 10.0;
 
-/// One process.
+/// The state of one worker process.
 #[derive(Default)]
-pub(super) struct Worker {
-    answered: u32,
-    seen: BTreeMap<u64, Seen>,
+pub(super) struct ApiWorker {
+    request_count: u32,
+    samples: BTreeMap<u64, CpuSample>,
 }
 
-struct Seen {
+struct CpuSample {
     at: Instant,
     cpu_s: f64,
-    /// Processors in use, as it was told last.
-    used: f64,
+    /// The last reported number of CPUs in use.
+    cpus_used: f64,
 }
 
-impl Worker {
-    /// How many processors a process has used since this worker looked last, and 0 where it never has. `cpu_s` is all
-    /// that the process has used, `threads` those of the host.
+impl ApiWorker {
+    /// Returns how many CPUs a process used since this worker's last sample, or 0 for the first sample. `cpu_s` is the
+    /// process's total CPU time, and `threads` the host's CPU count.
     #[expect(clippy::cast_precision_loss, reason = "no host has so many processors")]
-    pub(super) fn used(&mut self, pid: u64, cpu_s: f64, threads: u64, now: Instant) -> f64 {
-        let seen = self.seen.entry(pid).or_insert(Seen { at: now, cpu_s, used: 0.0 });
-        let passed_s = now.duration_since(seen.at).as_secs_f64();
-        if passed_s * threads as f64 > FIGURE_FOR_S {
-            *seen = Seen { at: now, cpu_s, used: (cpu_s - seen.cpu_s).max(0.0) / passed_s };
+    pub(super) fn cpus_used(&mut self, pid: u64, cpu_s: f64, threads: u64, now: Instant) -> f64 {
+        let sample = self.samples.entry(pid).or_insert(CpuSample { at: now, cpu_s, cpus_used: 0.0 });
+        let elapsed_s = now.duration_since(sample.at).as_secs_f64();
+        if elapsed_s * threads as f64 > SAMPLE_TTL_CPU_S {
+            *sample = CpuSample { at: now, cpu_s, cpus_used: (cpu_s - sample.cpu_s).max(0.0) / elapsed_s };
         }
-        seen.used
+        sample.cpus_used
     }
 }
 
 /// The workers of one kind on a host.
-pub(super) struct Workers {
-    turns: Semaphore,
-    free: Mutex<VecDeque<Worker>>,
+pub(super) struct ApiWorkerPool {
+    permits: Semaphore,
+    idle: Mutex<VecDeque<ApiWorker>>,
 }
 
-impl Workers {
+impl ApiWorkerPool {
     pub(super) fn new() -> Self {
-        let free = (0..WORKERS).map(|_| Worker::default()).collect();
-        Self { turns: Semaphore::new(WORKERS), free: Mutex::new(free) }
+        let idle = (0..POOL_SIZE).map(|_| ApiWorker::default()).collect();
+        Self { permits: Semaphore::new(POOL_SIZE), idle: Mutex::new(idle) }
     }
 
-    /// Waits for a worker: the one that has rested longest.
-    pub(super) async fn take(&self) -> Taken<'_> {
-        // Never closed, so there is always a turn.
-        let turn = self.turns.acquire().await.ok();
-        let mut worker = self.free.lock().unwrap_or_else(PoisonError::into_inner).pop_front().unwrap_or_default();
-        worker.answered += 1;
-        Taken { workers: self, worker, _turn: turn }
+    /// Waits for a worker, and returns the one that has been idle longest.
+    pub(super) async fn acquire(&self) -> WorkerLease<'_> {
+        // The semaphore is never closed.
+        let permit = self.permits.acquire().await.ok();
+        let mut worker = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop_front().unwrap_or_default();
+        worker.request_count += 1;
+        WorkerLease { pool: self, worker, _permit: permit }
     }
 }
 
-/// A worker that has a call.
-pub(super) struct Taken<'a> {
-    workers: &'a Workers,
-    pub(super) worker: Worker,
-    _turn: Option<SemaphorePermit<'a>>,
+/// A worker that is handling a request.
+pub(super) struct WorkerLease<'a> {
+    pool: &'a ApiWorkerPool,
+    pub(super) worker: ApiWorker,
+    _permit: Option<SemaphorePermit<'a>>,
 }
 
-impl Drop for Taken<'_> {
+impl Drop for WorkerLease<'_> {
     fn drop(&mut self) {
         let worker = std::mem::take(&mut self.worker);
-        let next = if worker.answered < CALLS_MAX { worker } else { Worker::default() };
-        self.workers.free.lock().unwrap_or_else(PoisonError::into_inner).push_back(next);
+        let next = if worker.request_count < MAX_REQUESTS_PER_WORKER { worker } else { ApiWorker::default() };
+        self.pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push_back(next);
     }
 }
 
@@ -88,26 +88,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_first_look_is_zero_and_a_figure_is_kept_for_a_while() {
-        let (mut worker, began) = (Worker::default(), Instant::now());
-        let after = |seconds| began + Duration::from_secs(seconds);
-        assert_eq!(worker.used(1, 100.0, 2, began), 0.0);
-        assert_eq!(worker.used(1, 104.0, 2, after(4)), 0.0, "eight seconds of a processor are too few");
-        assert_eq!(worker.used(1, 112.0, 2, after(8)), 1.5);
-        assert_eq!(worker.used(1, 112.0, 2, after(9)), 1.5);
-        assert_eq!(worker.used(2, 7.0, 2, after(9)), 0.0, "another process");
+    fn first_sample_is_zero_and_samples_are_reused() {
+        let (mut worker, started) = (ApiWorker::default(), Instant::now());
+        let after = |seconds| started + Duration::from_secs(seconds);
+        assert_eq!(worker.cpus_used(1, 100.0, 2, started), 0.0);
+        assert_eq!(worker.cpus_used(1, 104.0, 2, after(4)), 0.0, "eight seconds of a processor are too few");
+        assert_eq!(worker.cpus_used(1, 112.0, 2, after(8)), 1.5);
+        assert_eq!(worker.cpus_used(1, 112.0, 2, after(9)), 1.5);
+        assert_eq!(worker.cpus_used(2, 7.0, 2, after(9)), 0.0, "another process");
     }
 
     #[tokio::test]
-    async fn a_fourth_call_waits_until_one_of_three_has_ended() {
-        let workers = Workers::new();
-        let mut taken = vec![workers.take().await, workers.take().await, workers.take().await];
-        let fourth = tokio::time::timeout(Duration::from_millis(20), workers.take());
+    async fn fourth_request_waits_for_a_free_worker() {
+        let pool = ApiWorkerPool::new();
+        let mut leases = vec![pool.acquire().await, pool.acquire().await, pool.acquire().await];
+        let fourth = tokio::time::timeout(Duration::from_millis(20), pool.acquire());
         assert!(fourth.await.is_err());
-        let mut first = taken.remove(0);
-        first.worker.answered = CALLS_MAX;
-        first.worker.used(1, 1.0, 1, Instant::now());
+        let mut first = leases.remove(0);
+        first.worker.request_count = MAX_REQUESTS_PER_WORKER;
+        first.worker.cpus_used(1, 1.0, 1, Instant::now());
         drop(first);
-        assert!(workers.take().await.worker.seen.is_empty(), "it was renewed");
+        assert!(pool.acquire().await.worker.samples.is_empty(), "it was renewed");
     }
 }

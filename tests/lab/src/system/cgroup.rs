@@ -1,9 +1,8 @@
-//! Cgroups of both kinds: v1, where each controller has a tree of its own, and v2, where there is one tree.
+//! Manages cgroups v1, where each controller has its own hierarchy, and v2, which has one.
 //!
-//! A machine with any v1 controller counts as v1, because that is what the kubelet and runc take it for. Names are
-//! those of [`crate::layout::cgroup`], relative to the root of a tree. On v2 processes live in leaves only, which is
-//! how the layout names them. Promised: freezing and killing return when it is so, or say that it is not; each wait is
-//! bounded.
+//! A machine with any v1 controller counts as v1, as it does for the kubelet and runc. Names are those of
+//! [`crate::layout::node_cgroup`], relative to a hierarchy's root. On v2, processes are only in leaf cgroups, which the
+//! layout follows. Freezing and killing wait for completion, or fail after a bounded time.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,108 +14,105 @@ use nix::unistd::Pid;
 
 use super::process;
 
-/// For all processes of a cgroup to stop, or to be gone. A freeze takes milliseconds; a death waits for the disk.
-const SETTLE: Duration = Duration::from_secs(15);
-/// The kernel offers nothing to await for a v1 cgroup, so its state is read again this often.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// Controllers to hand down on v2, where the machine has them.
+/// How long a cgroup's processes may take to freeze or exit. A freeze takes milliseconds; an exit may wait for the
+/// disk.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// cgroup v1 has no notification for state changes, so its state is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The controllers to enable for child cgroups on v2, if available.
 const CONTROLLERS: [&str; 6] = ["cpuset", "cpu", "io", "memory", "hugetlb", "pids"];
 
-/// Why a cgroup is not as it should be.
+/// Why a cgroup operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CgroupError {
     /// There is no cgroup file system.
     #[error("no cgroup file system is mounted on this machine")]
-    None,
+    NotMounted,
     /// A file of a cgroup could not be read or written.
-    #[error("cannot {what} {}", path.display())]
+    #[error("cannot {operation} {}", path.display())]
     File {
-        /// What was tried.
-        what: &'static str,
-        /// The file or folder.
+        /// The attempted operation.
+        operation: &'static str,
         path: PathBuf,
-        /// The kernel's reason.
         source: std::io::Error,
     },
-    /// It did not come to rest.
-    #[error("cgroup {name} is not {wanted} after {} s", SETTLE.as_secs())]
-    Unsettled {
-        /// The cgroup.
-        name: String,
-        /// The state waited for.
-        wanted: &'static str,
-    },
+    /// The cgroup did not reach the expected state in time.
+    #[error("cgroup {name} is not {expected} after {} s", SETTLE_TIMEOUT.as_secs())]
+    Timeout { name: String, expected: &'static str },
 }
 
-/// The machine's cgroup trees.
+/// The machine's cgroup hierarchies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Cgroups {
-    /// The v1 trees, those with a name and no controller too, and at last a v2 tree that is mounted beside them.
-    V1(Vec<Tree>),
-    /// The root of the one v2 tree.
+pub(crate) enum CgroupHierarchies {
+    /// The v1 hierarchies, including named ones without a controller, followed by a v2 hierarchy if one is mounted too.
+    V1(Vec<CgroupHierarchy>),
+    /// The root of the v2 hierarchy.
     V2(PathBuf),
 }
 
-/// One v1 tree.
+/// One v1 hierarchy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Tree {
+pub(crate) struct CgroupHierarchy {
     root: PathBuf,
     controllers: BTreeSet<String>,
 }
 
-impl Cgroups {
-    /// What this machine has.
-    pub(crate) fn of_this_machine() -> Result<Self, CgroupError> {
-        let list = read(Path::new("/proc/self/mountinfo"))?;
-        Self::among(&list).ok_or(CgroupError::None)
+impl CgroupHierarchies {
+    /// Detects this machine's hierarchies.
+    pub(crate) fn detect() -> Result<Self, CgroupError> {
+        let content = read(Path::new("/proc/self/mountinfo"))?;
+        Self::from_mountinfo(&content).ok_or(CgroupError::NotMounted)
     }
 
-    fn among(mountinfo: &str) -> Option<Self> {
-        let mut trees: Vec<Tree> = Vec::new();
+    fn from_mountinfo(mountinfo: &str) -> Option<Self> {
+        let mut hierarchies: Vec<CgroupHierarchy> = Vec::new();
         let mut unified = None;
         for line in mountinfo.lines() {
-            let Some((place, kind)) = line.split_once(" - ") else { continue };
-            let Some(point) = place.split(' ').nth(4) else { continue };
+            let Some((mount_fields, kind)) = line.split_once(" - ") else { continue };
+            let Some(mount_point) = mount_fields.split(' ').nth(4) else { continue };
             let mut kind = kind.split(' ');
             match (kind.next(), kind.nth(1)) {
                 (Some("cgroup"), Some(options)) => {
                     let flags = ["rw", "ro", "xattr", "noprefix", "clone_children"];
-                    let named = |option: &&str| !flags.contains(option) && !option.starts_with("release_agent");
-                    let controllers: BTreeSet<String> = options.split(',').filter(named).map(str::to_owned).collect();
-                    if !trees.iter().any(|tree| tree.controllers == controllers) {
-                        trees.push(Tree { root: PathBuf::from(point), controllers });
+                    let is_controller = |option: &&str| !flags.contains(option) && !option.starts_with("release_agent");
+                    let controllers: BTreeSet<String> =
+                        options.split(',').filter(is_controller).map(str::to_owned).collect();
+                    if !hierarchies.iter().any(|hierarchy| hierarchy.controllers == controllers) {
+                        hierarchies.push(CgroupHierarchy { root: PathBuf::from(mount_point), controllers });
                     }
                 }
-                (Some("cgroup2"), _) => unified = unified.or(Some(PathBuf::from(point))),
+                (Some("cgroup2"), _) => unified = unified.or(Some(PathBuf::from(mount_point))),
                 _ => {}
             }
         }
-        // systemd's own named tree beside a v2 tree that has the controllers does not make a machine v1.
-        let has_controllers = trees.iter().any(|tree| tree.controllers.iter().any(|name| !name.starts_with("name=")));
+        // systemd's named hierarchy does not make a machine v1 if the v2 hierarchy has the controllers.
+        let has_controllers =
+            hierarchies.iter().any(|hierarchy| hierarchy.controllers.iter().any(|name| !name.starts_with("name=")));
         if !has_controllers {
             return unified.map(Self::V2);
         }
-        // A v2 tree without controllers beside them: runc makes cgroups there too, so it is one tree more.
-        trees.extend(unified.map(|root| Tree { root, controllers: BTreeSet::new() }));
-        Some(Self::V1(trees))
+        // runc also creates cgroups in a v2 hierarchy without controllers, so include that one.
+        hierarchies.extend(unified.map(|root| CgroupHierarchy { root, controllers: BTreeSet::new() }));
+        Some(Self::V1(hierarchies))
     }
 
-    /// Every v1 tree: the name of its folder, and the options with which it is mounted. Empty on v2. A v2 tree beside
-    /// them is left out: it has no controller.
-    pub(crate) fn trees(&self) -> Vec<(String, String)> {
-        let Self::V1(trees) = self else { return Vec::new() };
-        let with = trees.iter().filter(|tree| !tree.controllers.is_empty());
-        let options = |tree: &Tree| {
-            let named: Vec<&str> = tree.controllers.iter().map(String::as_str).collect();
-            // A tree with a name and no controller says so.
-            if named.iter().all(|one| one.starts_with("name=")) {
-                format!("none,{}", named.join(","))
+    /// Returns the directory name and mount options of every v1 hierarchy. Empty on v2. Omits an additional v2
+    /// hierarchy, which has no controller.
+    pub(crate) fn v1_mounts(&self) -> Vec<(String, String)> {
+        let Self::V1(hierarchies) = self else { return Vec::new() };
+        let with_controllers = hierarchies.iter().filter(|hierarchy| !hierarchy.controllers.is_empty());
+        let options = |hierarchy: &CgroupHierarchy| {
+            let names: Vec<&str> = hierarchy.controllers.iter().map(String::as_str).collect();
+            // A named hierarchy without a controller needs the option `none`.
+            if names.iter().all(|controller| controller.starts_with("name=")) {
+                format!("none,{}", names.join(","))
             } else {
-                named.join(",")
+                names.join(",")
             }
         };
-        let name = |tree: &Tree| tree.root.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        with.map(|tree| (name(tree), options(tree))).collect()
+        let name =
+            |hierarchy: &CgroupHierarchy| hierarchy.root.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        with_controllers.map(|hierarchy| (name(hierarchy), options(hierarchy))).collect()
     }
 
     /// `v1` or `v2`.
@@ -127,98 +123,98 @@ impl Cgroups {
         }
     }
 
-    /// Makes a cgroup and those above it. On v2 the ones above hand all controllers down.
+    /// Creates a cgroup and its ancestors. On v2, enables all controllers in the ancestors.
     pub(crate) fn create(&self, name: &str) -> Result<(), CgroupError> {
         match self {
-            Self::V1(trees) => trees.iter().try_for_each(|tree| tree.create(name)),
+            Self::V1(hierarchies) => hierarchies.iter().try_for_each(|hierarchy| hierarchy.create(name)),
             Self::V2(root) => {
-                let mut at = root.clone();
-                for step in name.split('/') {
-                    hand_down(&at)?;
-                    at.push(step);
-                    make_folder(&at)?;
+                let mut dir = root.clone();
+                for segment in name.split('/') {
+                    enable_controllers(&dir)?;
+                    dir.push(segment);
+                    create_dir(&dir)?;
                 }
                 Ok(())
             }
         }
     }
 
-    /// Moves the calling process into a cgroup, in every tree.
+    /// Moves the calling process into a cgroup, in every hierarchy.
     pub(crate) fn join(&self, name: &str) -> Result<(), CgroupError> {
-        let own = std::process::id().to_string();
-        self.roots().iter().try_for_each(|root| write(&root.join(name).join("cgroup.procs"), &own))
+        let pid = std::process::id().to_string();
+        self.roots().iter().try_for_each(|root| write(&root.join(name).join("cgroup.procs"), &pid))
     }
 
-    /// Stops every process of a cgroup and of those below it, until [`Cgroups::thaw`].
+    /// Stops every process of a cgroup and of those below it, until [`CgroupHierarchies::thaw`].
     pub(crate) fn freeze(&self, name: &str) -> Result<(), CgroupError> {
-        self.set_frozen(&self.governing().join(name), name, true)
+        self.set_frozen(&self.freezer_root().join(name), name, true)
     }
 
     /// Lets a cgroup's processes, and those of the cgroups below it, run again.
     pub(crate) fn thaw(&self, name: &str) -> Result<(), CgroupError> {
-        let folder = self.governing().join(name);
-        for below in folders_below(&folder) {
-            self.set_frozen(&below, name, false)?;
+        let dir = self.freezer_root().join(name);
+        for child in dirs_below(&dir) {
+            self.set_frozen(&child, name, false)?;
         }
         Ok(())
     }
 
-    /// Whether the cgroup itself is told to be frozen.
+    /// Returns whether the cgroup itself is set to frozen.
     pub(crate) fn is_frozen(&self, name: &str) -> bool {
-        let folder = self.governing().join(name);
-        let (file, frozen) = self.freezer(&folder);
+        let dir = self.freezer_root().join(name);
+        let (file, frozen) = self.freezer(&dir);
         fs::read_to_string(file).is_ok_and(|state| state.trim() == frozen)
     }
 
     /// The processes in a cgroup and below it.
     pub(crate) fn processes(&self, name: &str) -> Vec<i32> {
-        folders_below(&self.governing().join(name)).iter().flat_map(|folder| processes_in(folder)).collect()
+        dirs_below(&self.freezer_root().join(name)).iter().flat_map(|dir| processes_in(dir)).collect()
     }
 
-    /// The cgroups at and below `name` that hold a process for which `wanted` says yes, by its kernel name.
-    pub(crate) fn holding(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<String> {
-        let root = self.governing();
-        let holds =
-            |folder: &PathBuf| processes_in(folder).into_iter().filter_map(process::name).any(|comm| wanted(&comm));
-        let relative =
-            |folder: &PathBuf| folder.strip_prefix(root).ok().map(|path| path.to_string_lossy().into_owned());
-        folders_below(&root.join(name)).iter().filter(|folder| holds(folder)).filter_map(relative).collect()
+    /// Returns the cgroups at and below `name` that contain a process whose `comm` satisfies `matches`.
+    pub(crate) fn find_by_process(&self, name: &str, matches: impl Fn(&str) -> bool) -> Vec<String> {
+        let root = self.freezer_root();
+        let has_match =
+            |dir: &PathBuf| processes_in(dir).into_iter().filter_map(process::comm).any(|comm| matches(&comm));
+        let relative = |dir: &PathBuf| dir.strip_prefix(root).ok().map(|path| path.to_string_lossy().into_owned());
+        dirs_below(&root.join(name)).iter().filter(|dir| has_match(dir)).filter_map(relative).collect()
     }
 
     /// Kills everything in a cgroup and below it, frozen or not, and waits until it is gone.
     pub(crate) fn kill_all(&self, name: &str) -> Result<(), CgroupError> {
-        let deadline = Instant::now() + SETTLE;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let alive = self.processes(name);
             if alive.is_empty() {
                 return Ok(());
             }
             for pid in alive {
-                // Gone between the two lines is as good.
+                // Ignore errors: the process may have exited already.
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
-            // On v1 a frozen process dies only once it may run: killed first, it runs no instruction of its own.
+            // On v1 a frozen process exits only once it is thawed. Killing it first keeps it from running any more
+            // code.
             self.thaw(name)?;
             if Instant::now() > deadline {
-                return Err(CgroupError::Unsettled { name: name.to_owned(), wanted: "empty" });
+                return Err(CgroupError::Timeout { name: name.to_owned(), expected: "empty" });
             }
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Takes a cgroup and those below it away, in every tree; no process may be left in them.
+    /// Removes a cgroup and its descendants from every hierarchy. They must not contain processes.
     pub(crate) fn remove(&self, name: &str) -> Result<(), CgroupError> {
-        let deadline = Instant::now() + SETTLE;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         for root in self.roots() {
-            for folder in folders_below(&root.join(name)).iter().rev() {
+            for dir in dirs_below(&root.join(name)).iter().rev() {
                 loop {
-                    match fs::remove_dir(folder) {
+                    match fs::remove_dir(dir) {
                         Ok(()) => break,
                         Err(e) if e.kind() == std::io::ErrorKind::NotFound => break,
-                        // The kernel needs a moment after the last death.
-                        Err(_) if Instant::now() < deadline => std::thread::sleep(LOOK_AGAIN),
+                        // The cgroup stays busy briefly after its last process exits.
+                        Err(_) if Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
                         Err(source) => {
-                            return Err(CgroupError::File { what: "remove", path: folder.clone(), source });
+                            return Err(CgroupError::File { operation: "remove", path: dir.clone(), source });
                         }
                     }
                 }
@@ -227,16 +223,16 @@ impl Cgroups {
         Ok(())
     }
 
-    fn set_frozen(&self, folder: &Path, name: &str, frozen: bool) -> Result<(), CgroupError> {
-        let (file, _) = self.freezer(folder);
-        let (order, done): (&str, fn(&str) -> bool) = match (self, frozen) {
+    fn set_frozen(&self, dir: &Path, name: &str, frozen: bool) -> Result<(), CgroupError> {
+        let (file, _) = self.freezer(dir);
+        let (value, is_done): (&str, fn(&str) -> bool) = match (self, frozen) {
             (Self::V1(_), true) => ("FROZEN", |state| state.trim() == "FROZEN"),
-            // Below a frozen cgroup it reads FROZEN still; the caller goes from the top down.
+            // A child of a frozen cgroup still reads FROZEN. The caller thaws from the top down.
             (Self::V1(_), false) => ("THAWED", |_| true),
             (Self::V2(_), true) => ("1", |events| events.lines().any(|line| line == "frozen 1")),
             (Self::V2(_), false) => ("0", |_| true),
         };
-        match write(&file, order) {
+        match write(&file, value) {
             Err(CgroupError::File { source, .. }) if !frozen && source.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(());
             }
@@ -244,75 +240,79 @@ impl Cgroups {
         }
         let state = match self {
             Self::V1(_) => file,
-            Self::V2(_) => folder.join("cgroup.events"),
+            Self::V2(_) => dir.join("cgroup.events"),
         };
-        let deadline = Instant::now() + SETTLE;
-        while !done(&read(&state)?) {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        while !is_done(&read(&state)?) {
             if Instant::now() > deadline {
-                return Err(CgroupError::Unsettled { name: name.to_owned(), wanted: "frozen" });
+                return Err(CgroupError::Timeout { name: name.to_owned(), expected: "frozen" });
             }
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    /// The file that freezes, and what it reads once the cgroup is frozen.
-    fn freezer(&self, folder: &Path) -> (PathBuf, &'static str) {
+    /// Returns the freezer file, and its content once the cgroup is frozen.
+    fn freezer(&self, dir: &Path) -> (PathBuf, &'static str) {
         match self {
-            Self::V1(_) => (folder.join("freezer.state"), "FROZEN"),
-            Self::V2(_) => (folder.join("cgroup.freeze"), "1"),
+            Self::V1(_) => (dir.join("freezer.state"), "FROZEN"),
+            Self::V2(_) => (dir.join("cgroup.freeze"), "1"),
         }
     }
 
-    /// The tree by which processes are listed and frozen.
-    fn governing(&self) -> &Path {
+    /// Returns the hierarchy that is used to list and freeze processes.
+    fn freezer_root(&self) -> &Path {
         match self {
-            Self::V1(trees) => {
-                let freezer = trees.iter().find(|tree| tree.controllers.contains("freezer"));
-                freezer.or(trees.first()).map_or(Path::new("/sys/fs/cgroup"), |tree| &tree.root)
+            Self::V1(hierarchies) => {
+                let freezer = hierarchies.iter().find(|hierarchy| hierarchy.controllers.contains("freezer"));
+                freezer.or(hierarchies.first()).map_or(Path::new("/sys/fs/cgroup"), |hierarchy| &hierarchy.root)
             }
             Self::V2(root) => root,
         }
     }
 
-    /// A cgroup in the tree of one controller; none where the machine has no such controller.
-    pub(crate) fn folder(&self, controller: &str, name: &str) -> Option<PathBuf> {
+    /// Returns a cgroup's directory for one controller, or `NotMounted` if the machine lacks that controller.
+    pub(crate) fn controller_dir(&self, controller: &str, name: &str) -> Option<PathBuf> {
         match self {
-            Self::V1(trees) => {
-                trees.iter().find(|tree| tree.controllers.contains(controller)).map(|tree| tree.root.join(name))
-            }
+            Self::V1(hierarchies) => hierarchies
+                .iter()
+                .find(|hierarchy| hierarchy.controllers.contains(controller))
+                .map(|hierarchy| hierarchy.root.join(name)),
             Self::V2(root) => Some(root.join(name)),
         }
     }
 
-    /// A cgroup in the v2 tree; none where the machine has no such tree.
-    pub(crate) fn unified(&self, name: &str) -> Option<PathBuf> {
+    /// Returns a cgroup's directory in the v2 hierarchy, or `NotMounted` if there is none.
+    pub(crate) fn unified_dir(&self, name: &str) -> Option<PathBuf> {
         match self {
-            Self::V1(trees) => trees.iter().find(|tree| tree.controllers.is_empty()).map(|tree| tree.root.join(name)),
+            Self::V1(hierarchies) => hierarchies
+                .iter()
+                .find(|hierarchy| hierarchy.controllers.is_empty())
+                .map(|hierarchy| hierarchy.root.join(name)),
             Self::V2(root) => Some(root.join(name)),
         }
     }
 
     fn roots(&self) -> Vec<&Path> {
         match self {
-            Self::V1(trees) => trees.iter().map(|tree| tree.root.as_path()).collect(),
+            Self::V1(hierarchies) => hierarchies.iter().map(|hierarchy| hierarchy.root.as_path()).collect(),
             Self::V2(root) => vec![root],
         }
     }
 }
 
-impl Tree {
+impl CgroupHierarchy {
     fn create(&self, name: &str) -> Result<(), CgroupError> {
-        let mut at = self.root.clone();
-        for step in name.split('/') {
-            let above = at.clone();
-            at.push(step);
-            make_folder(&at)?;
+        let mut dir = self.root.clone();
+        for segment in name.split('/') {
+            let parent = dir.clone();
+            dir.push(segment);
+            create_dir(&dir)?;
             if self.controllers.contains("cpuset") {
-                // A fresh cpuset is empty, and takes no process until it is filled.
+                // A new cpuset is empty, and accepts no process until it is filled.
                 for file in ["cpuset.cpus", "cpuset.mems"] {
-                    if read(&at.join(file))?.trim().is_empty() {
-                        write(&at.join(file), read(&above.join(file))?.trim())?;
+                    if read(&dir.join(file))?.trim().is_empty() {
+                        write(&dir.join(file), read(&parent.join(file))?.trim())?;
                     }
                 }
             }
@@ -321,52 +321,53 @@ impl Tree {
     }
 }
 
-/// Turns on, for the cgroups below a v2 folder, every controller of [`CONTROLLERS`] that it has itself.
-fn hand_down(folder: &Path) -> Result<(), CgroupError> {
-    let own = read(&folder.join("cgroup.controllers"))?;
-    let switch = folder.join("cgroup.subtree_control");
-    let on = read(&switch)?;
-    let missing = CONTROLLERS
-        .into_iter()
-        .filter(|name| own.split_whitespace().any(|own| own == *name) && !on.split_whitespace().any(|on| on == *name));
-    missing.into_iter().try_for_each(|name| write(&switch, &format!("+{name}")))
+/// Enables every available controller of [`CONTROLLERS`] for the children of a v2 cgroup.
+fn enable_controllers(dir: &Path) -> Result<(), CgroupError> {
+    let available = read(&dir.join("cgroup.controllers"))?;
+    let subtree_control = dir.join("cgroup.subtree_control");
+    let enabled = read(&subtree_control)?;
+    let missing = CONTROLLERS.into_iter().filter(|name| {
+        available.split_whitespace().any(|available| available == *name)
+            && !enabled.split_whitespace().any(|enabled| enabled == *name)
+    });
+    missing.into_iter().try_for_each(|name| write(&subtree_control, &format!("+{name}")))
 }
 
-/// A folder and all below it, each before its children.
-fn folders_below(folder: &Path) -> Vec<PathBuf> {
-    if !folder.is_dir() {
+/// Returns a directory and its descendants, parents first.
+fn dirs_below(dir: &Path) -> Vec<PathBuf> {
+    if !dir.is_dir() {
         return Vec::new();
     }
-    let mut found = vec![folder.to_owned()];
+    let mut dirs = vec![dir.to_owned()];
     let mut next = 0;
-    while let Some(at) = found.get(next).cloned() {
+    while let Some(dir) = dirs.get(next).cloned() {
         next += 1;
-        let entries = fs::read_dir(&at).into_iter().flatten().flatten();
-        let mut below: Vec<PathBuf> = entries
+        let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
+        let mut children: Vec<PathBuf> = entries
             .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
             .map(|entry| entry.path())
             .collect();
-        below.sort();
-        found.extend(below);
+        children.sort();
+        dirs.extend(children);
     }
-    found
+    dirs
 }
 
-fn processes_in(folder: &Path) -> Vec<i32> {
-    let list = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
-    list.lines().filter_map(|line| line.parse().ok()).collect()
+fn processes_in(dir: &Path) -> Vec<i32> {
+    let content = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
+    content.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-fn make_folder(path: &Path) -> Result<(), CgroupError> {
-    fs::create_dir_all(path).map_err(|source| CgroupError::File { what: "make", path: path.to_owned(), source })
+fn create_dir(path: &Path) -> Result<(), CgroupError> {
+    fs::create_dir_all(path).map_err(|source| CgroupError::File { operation: "make", path: path.to_owned(), source })
 }
 
 fn read(path: &Path) -> Result<String, CgroupError> {
-    fs::read_to_string(path).map_err(|source| CgroupError::File { what: "read", path: path.to_owned(), source })
+    fs::read_to_string(path).map_err(|source| CgroupError::File { operation: "read", path: path.to_owned(), source })
 }
 
 pub(super) fn write(path: &Path, text: &str) -> Result<(), CgroupError> {
-    fs::write(path, text).map_err(|source| CgroupError::File { what: "write", path: path.to_owned(), source })
+    fs::write(path, text).map_err(|source| CgroupError::File { operation: "write", path: path.to_owned(), source })
 }
 
 #[cfg(test)]
@@ -375,21 +376,29 @@ mod tests {
 
     #[test]
     fn any_v1_controller_makes_a_machine_v1() {
-        let list = "30 24 0:26 / /sys/fs/cgroup/cpu rw,relatime - cgroup cgroup rw,cpu\n\
+        let content = "30 24 0:26 / /sys/fs/cgroup/cpu rw,relatime - cgroup cgroup rw,cpu\n\
                     31 24 0:27 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,xattr,name=systemd\n\
                     32 24 0:28 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n";
-        let Some(Cgroups::V1(trees)) = Cgroups::among(list) else { panic!("not v1") };
-        assert_eq!(trees.len(), 3);
-        assert_eq!(trees[1].controllers, BTreeSet::from(["name=systemd".to_owned()]));
-        assert_eq!(trees[2].root, Path::new("/sys/fs/cgroup/unified"));
+        let Some(CgroupHierarchies::V1(hierarchies)) = CgroupHierarchies::from_mountinfo(content) else {
+            panic!("not v1")
+        };
+        assert_eq!(hierarchies.len(), 3);
+        assert_eq!(hierarchies[1].controllers, BTreeSet::from(["name=systemd".to_owned()]));
+        assert_eq!(hierarchies[2].root, Path::new("/sys/fs/cgroup/unified"));
     }
 
     #[test]
-    fn one_tree_alone_or_beside_a_named_one_is_v2() {
-        let list = "24 23 0:22 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
-        assert_eq!(Cgroups::among(list), Some(Cgroups::V2(PathBuf::from("/sys/fs/cgroup"))));
+    fn unified_hierarchy_with_or_without_named_one_is_v2() {
+        let content = "24 23 0:22 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
+        assert_eq!(
+            CgroupHierarchies::from_mountinfo(content),
+            Some(CgroupHierarchies::V2(PathBuf::from("/sys/fs/cgroup")))
+        );
         let named = "25 23 0:23 / /sys/fs/cgroup/systemd rw - cgroup none rw,name=systemd\n";
-        assert_eq!(Cgroups::among(&format!("{list}{named}")), Some(Cgroups::V2(PathBuf::from("/sys/fs/cgroup"))));
-        assert_eq!(Cgroups::among("1 1 0:1 / /proc rw - proc proc rw\n"), None);
+        assert_eq!(
+            CgroupHierarchies::from_mountinfo(&format!("{content}{named}")),
+            Some(CgroupHierarchies::V2(PathBuf::from("/sys/fs/cgroup")))
+        );
+        assert_eq!(CgroupHierarchies::from_mountinfo("1 1 0:1 / /proc rw - proc proc rw\n"), None);
     }
 }

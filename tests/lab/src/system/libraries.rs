@@ -1,4 +1,4 @@
-//! Finds the files that a dynamically linked program needs, so that it can start in an otherwise empty container.
+//! Finds the files that a dynamically linked binary needs, so that it can start in an otherwise empty container.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -11,30 +11,31 @@ const HEADER_BYTES: u64 = 4096;
 /// The type of the program header that names the loader.
 const PT_INTERP: usize = 3;
 
-/// Returns the dynamic loader and the shared libraries of a program. A static program has none.
-pub(crate) fn runtime_files(program: &Path) -> Result<BTreeSet<PathBuf>, ProcessError> {
-    let name = program.to_string_lossy();
+/// Returns the dynamic loader and the shared libraries of a binary. A static binary has none.
+pub(crate) fn runtime_files(binary: &Path) -> Result<BTreeSet<PathBuf>, ProcessError> {
+    let name = binary.to_string_lossy();
     let mut header = Vec::new();
-    std::fs::File::open(program)
+    std::fs::File::open(binary)
         .and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header))
-        .map_err(|source| ProcessError::Start { program: name.to_string(), source })?;
-    // `ldd` says "statically linked" if a program needs the loader but no library, like conda-forge's API server.
+        .map_err(|source| ProcessError::Spawn { binary: name.to_string(), source })?;
+    // `ldd` says "statically linked" if a binary needs the loader but no library, like conda-forge's API server.
     let Some(loader) = loader_path(&header) else { return Ok(BTreeSet::new()) };
-    let listed = run("ldd", &[&name])?;
-    let libraries = listed.split_whitespace().filter(|word| word.starts_with('/')).map(PathBuf::from);
+    let ldd_output = run("ldd", &[&name])?;
+    let libraries = ldd_output.split_whitespace().filter(|field| field.starts_with('/')).map(PathBuf::from);
     Ok(libraries.chain([loader]).collect())
 }
 
 /// Reads the path of the loader from the start of a 64-bit little-endian ELF file.
 fn loader_path(header: &[u8]) -> Option<PathBuf> {
-    let number = |offset: usize, size: usize| {
+    let read_le = |offset: usize, size: usize| {
         let bytes = header.get(offset..)?.get(..size)?;
         Some(bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
     };
     header.starts_with(b"\x7fELF").then_some(())?;
-    let (table, entry_size, entries) = (number(32, 4)?, number(54, 2)?, number(56, 2)?);
-    let entry = (0..entries).map(|index| table + index * entry_size).find(|at| number(*at, 4) == Some(PT_INTERP))?;
-    let path = header.get(number(entry + 8, 4)?..)?.split(|byte| *byte == 0).next()?;
+    let (table, entry_size, entries) = (read_le(32, 4)?, read_le(54, 2)?, read_le(56, 2)?);
+    let entry =
+        (0..entries).map(|index| table + index * entry_size).find(|offset| read_le(*offset, 4) == Some(PT_INTERP))?;
+    let path = header.get(read_le(entry + 8, 4)?..)?.split(|byte| *byte == 0).next()?;
     Some(PathBuf::from(std::str::from_utf8(path).ok()?))
 }
 
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dynamic_program_needs_its_loader_and_libc() {
+    fn dynamic_binary_needs_its_loader_and_libc() {
         let files = runtime_files(Path::new("/bin/sh")).unwrap();
         let has =
             |prefix: &str| files.iter().any(|file| file.file_name().unwrap().to_string_lossy().starts_with(prefix));

@@ -1,5 +1,5 @@
-//! What the lab asks of the Linux kernel: namespaces, cgroups, mounts, processes; by the system's own programs where
-//! these are the plain way, else by its calls. Left out: any knowledge of what runs there.
+//! The lab's use of the Linux kernel: namespaces, cgroups, mounts and processes. Uses system commands where they are
+//! simpler, and system calls otherwise. Knows nothing about what runs there.
 
 pub(crate) mod cgroup;
 pub(crate) mod libraries;

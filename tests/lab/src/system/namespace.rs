@@ -1,7 +1,7 @@
-//! Network namespaces held by a file of the lab's, so that a teardown finds them and `ip netns` lists none of them.
+//! Network namespaces that are bind-mounted on files of the lab, so that teardown finds them and `ip netns` does not.
 //!
-//! A namespace is entered by one thread at a time: what that thread starts lives there, and the rest of the program
-//! stays where it was. Only the network is changed; `ip netns exec` would also mount a fresh /sys and hide the cgroups.
+//! A namespace is entered per thread: whatever that thread starts runs there, and the rest of the process is
+//! unaffected. Only the network changes; `ip netns exec` would also mount a fresh /sys and hide the cgroups.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -9,62 +9,56 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 
-/// Why a namespace could not be made or entered.
+/// Why a namespace could not be created or entered.
 #[derive(Debug, thiserror::Error)]
 pub enum NamespaceError {
-    /// Its file could not be made or opened.
+    /// Its file could not be created or opened.
     #[error("cannot open {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The kernel refused.
-    #[error("cannot {what} network namespace {}", path.display())]
-    Kernel {
-        /// What was tried.
-        what: &'static str,
+    File { path: PathBuf, source: std::io::Error },
+    /// A system call failed.
+    #[error("cannot {operation} network namespace {}", path.display())]
+    Syscall {
+        /// The attempted operation.
+        operation: &'static str,
         /// The namespace's file.
         path: PathBuf,
-        /// The kernel's reason.
         source: nix::errno::Errno,
     },
-    /// The thread that went there ended before its work was done.
+    /// The thread in the namespace panicked.
     #[error("the thread in network namespace {} broke off", .0.display())]
-    Thread(PathBuf),
+    ThreadPanicked(PathBuf),
 }
 
-/// Makes a namespace with nothing but a loopback device in it, held by `file`.
+/// Creates a namespace with only a loopback device, and bind-mounts it on `file`.
 pub(crate) fn create(file: &Path) -> Result<(), NamespaceError> {
     File::create(file).map_err(|source| NamespaceError::File { path: file.to_owned(), source })?;
-    let kernel = |what| move |source| NamespaceError::Kernel { what, path: file.to_owned(), source };
-    in_thread(file, || {
-        unshare(CloneFlags::CLONE_NEWNET).map_err(kernel("make"))?;
-        let own = Some("/proc/thread-self/ns/net");
-        mount(own, file, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(kernel("keep"))
+    let syscall_error = |operation| move |source| NamespaceError::Syscall { operation, path: file.to_owned(), source };
+    run_on_thread(file, || {
+        unshare(CloneFlags::CLONE_NEWNET).map_err(syscall_error("make"))?;
+        let thread_netns = Some("/proc/thread-self/ns/net");
+        mount(thread_netns, file, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(syscall_error("keep"))
     })
 }
 
-/// Moves the calling thread into a namespace; what it starts from here on lives there.
+/// Moves the calling thread into a namespace. Whatever it starts afterwards runs there.
 pub(crate) fn enter(file: &Path) -> Result<(), NamespaceError> {
     let opened = File::open(file).map_err(|source| NamespaceError::File { path: file.to_owned(), source })?;
-    setns(opened, CloneFlags::CLONE_NEWNET).map_err(|source| NamespaceError::Kernel {
-        what: "enter",
+    setns(opened, CloneFlags::CLONE_NEWNET).map_err(|source| NamespaceError::Syscall {
+        operation: "enter",
         path: file.to_owned(),
         source,
     })
 }
 
-/// Does `work` in a namespace, on a thread of its own.
-pub(crate) fn inside<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> Result<T, NamespaceError> {
-    in_thread(file, || enter(file).map(|()| work()))
+/// Runs `work` in a namespace, on a separate thread.
+pub(crate) fn run_inside<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> Result<T, NamespaceError> {
+    run_on_thread(file, || enter(file).map(|()| work()))
 }
 
-fn in_thread<T: Send>(
+fn run_on_thread<T: Send>(
     file: &Path,
     work: impl FnOnce() -> Result<T, NamespaceError> + Send,
 ) -> Result<T, NamespaceError> {
     std::thread::scope(|scope| scope.spawn(work).join())
-        .unwrap_or_else(|_| Err(NamespaceError::Thread(file.to_owned())))
+        .unwrap_or_else(|_| Err(NamespaceError::ThreadPanicked(file.to_owned())))
 }

@@ -1,105 +1,114 @@
-//! The lab's network: a bridge in a namespace of its own, and a cable from it to each node and to the ops host.
+//! The lab's network: a bridge in its own namespace, with a veth pair to each node and to the ops host.
 //!
-//! Nothing of it can be reached from the machine's own network, and nothing there changes.
+//! It is unreachable from the machine's own network, which stays unchanged.
 
 use std::net::Ipv4Addr;
 
-use crate::layout::{BRIDGE, DEVICE, Layout, Place};
+use crate::layout::{BRIDGE_DEVICE, LabLayout, LabNamespace, NETWORK_DEVICE};
 
 use super::namespace::{self, NamespaceError};
 use super::process::{ProcessError, run};
 
-/// Why the network is not there.
+/// Why a network operation failed.
 #[derive(Debug, thiserror::Error)]
-pub enum NetworkError {
-    /// A namespace was refused.
+pub enum LabNetworkError {
     #[error(transparent)]
     Namespace(#[from] NamespaceError),
-    /// `ip` was refused.
+    /// A command such as `run_ip` failed.
     #[error(transparent)]
     Command(#[from] ProcessError),
 }
 
-/// Makes every namespace and connects it.
-pub(crate) fn build(layout: &Layout) -> Result<(), NetworkError> {
-    let places = || Place::ALL.into_iter().chain(layout.workers().map(Place::Node));
+/// Creates every namespace and connects it to the bridge.
+pub(crate) fn build(layout: &LabLayout) -> Result<(), LabNetworkError> {
+    let places = || LabNamespace::ALL.into_iter().chain(layout.workers().map(LabNamespace::Node));
     for place in places() {
         namespace::create(&layout.namespace(place))?;
     }
-    let bridge = layout.namespace(Place::Bridge);
-    let gateway = format!("{}/24", Place::Bridge.address());
-    namespace::inside(&bridge, || {
-        ip(&["link", "set", "lo", "up"])?;
-        ip(&["link", "add", BRIDGE, "type", "bridge"])?;
-        ip(&["address", "add", &gateway, "dev", BRIDGE])?;
-        ip(&["link", "set", BRIDGE, "up"])
+    let bridge = layout.namespace(LabNamespace::Bridge);
+    let gateway = format!("{}/24", LabNamespace::Bridge.address());
+    namespace::run_inside(&bridge, || {
+        run_ip(&["link", "set", "lo", "up"])?;
+        run_ip(&["link", "add", BRIDGE_DEVICE, "type", "bridge"])?;
+        run_ip(&["address", "add", &gateway, "dev", BRIDGE_DEVICE])?;
+        run_ip(&["link", "set", BRIDGE_DEVICE, "up"])
     })??;
-    for place in places().filter(|place| *place != Place::Bridge) {
+    for place in places().filter(|place| *place != LabNamespace::Bridge) {
         let peer = layout.namespace(place);
         let peer_file = peer.to_string_lossy().into_owned();
         let port = place.name();
-        namespace::inside(&bridge, || {
-            ip(&["link", "add", port, "type", "veth", "peer", "name", DEVICE, "netns", &peer_file])?;
-            ip(&["link", "set", port, "master", BRIDGE, "up"])
+        namespace::run_inside(&bridge, || {
+            run_ip(&["link", "add", port, "type", "veth", "peer", "name", NETWORK_DEVICE, "netns", &peer_file])?;
+            run_ip(&["link", "set", port, "master", BRIDGE_DEVICE, "up"])
         })??;
         let address = format!("{}/24", place.address());
-        namespace::inside(&peer, || {
-            ip(&["link", "set", "lo", "up"])?;
-            ip(&["address", "add", &address, "dev", DEVICE])?;
-            ip(&["link", "set", DEVICE, "up"])?;
-            ip(&["route", "add", "default", "via", &Place::Bridge.address().to_string()])
+        namespace::run_inside(&peer, || {
+            run_ip(&["link", "set", "lo", "up"])?;
+            run_ip(&["address", "add", &address, "dev", NETWORK_DEVICE])?;
+            run_ip(&["link", "set", NETWORK_DEVICE, "up"])?;
+            run_ip(&["route", "add", "default", "via", &LabNamespace::Bridge.address().to_string()])
         })??;
     }
     Ok(())
 }
 
-/// Pulls a place's cable out of the bridge, or puts it back.
-pub(crate) fn set_port(layout: &Layout, place: Place, up: bool) -> Result<(), NetworkError> {
+/// Sets a namespace's bridge port up or down.
+pub(crate) fn set_link(layout: &LabLayout, place: LabNamespace, up: bool) -> Result<(), LabNetworkError> {
     let state = if up { "up" } else { "down" };
-    namespace::inside(&layout.namespace(Place::Bridge), || ip(&["link", "set", place.name(), state]))??;
+    namespace::run_inside(&layout.namespace(LabNamespace::Bridge), || run_ip(&["link", "set", place.name(), state]))??;
     Ok(())
 }
 
-/// Takes an address off a place's device; fine where it is not there.
-pub(crate) fn drop_address(layout: &Layout, place: Place, address: Ipv4Addr) -> Result<(), NetworkError> {
+/// Removes an address from a namespace's device, if it is there.
+pub(crate) fn remove_address(
+    layout: &LabLayout,
+    place: LabNamespace,
+    address: Ipv4Addr,
+) -> Result<(), LabNetworkError> {
     let prefix = format!("{address}/32");
-    Ok(namespace::inside(&layout.namespace(place), || {
-        let shown = run("ip", &["-o", "address", "show", "dev", DEVICE])?;
-        if shown.contains(&prefix) { ip(&["address", "delete", &prefix, "dev", DEVICE]) } else { Ok(()) }
+    Ok(namespace::run_inside(&layout.namespace(place), || {
+        let output = run("ip", &["-o", "address", "show", "dev", NETWORK_DEVICE])?;
+        if output.contains(&prefix) { run_ip(&["address", "delete", &prefix, "dev", NETWORK_DEVICE]) } else { Ok(()) }
     })??)
 }
 
-/// Whether a place's cable is in the bridge.
-pub(crate) fn port_is_up(layout: &Layout, place: Place) -> Result<bool, NetworkError> {
-    let shown = namespace::inside(&layout.namespace(Place::Bridge), || {
+/// Returns whether a namespace's bridge port is up.
+pub(crate) fn is_link_up(layout: &LabLayout, place: LabNamespace) -> Result<bool, LabNetworkError> {
+    let output = namespace::run_inside(&layout.namespace(LabNamespace::Bridge), || {
         run("ip", &["-o", "link", "show", "dev", place.name()])
     })??;
-    let flags = shown.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(flags, _)| flags);
+    let flags = output.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(flags, _)| flags);
     Ok(flags.split(',').any(|flag| flag == "UP"))
 }
 
-/// The table of the rule that closes a port, and the port's chain in it.
-const CLOSED: &str = "defib-lab-closed";
+/// The nftables table for the rule that closes a port.
+const CLOSED_PORT_TABLE: &str = "defib-lab-closed";
 
-/// Refuses every connection to a port of a place, as a kernel does where nobody listens, or lets them through again.
-pub(crate) fn close_port(layout: &Layout, place: Place, port: u16, closed: bool) -> Result<(), NetworkError> {
-    // A table that is made before it is deleted is there in any case.
-    let mut rules = format!("table inet {CLOSED} {{}}\ndelete table inet {CLOSED}\n");
+/// Rejects all connections to a port with a TCP reset, as if nothing listened, or removes that rule.
+pub(crate) fn close_port(
+    layout: &LabLayout,
+    place: LabNamespace,
+    port: u16,
+    closed: bool,
+) -> Result<(), LabNetworkError> {
+    // Create the table first, so that deleting it cannot fail.
+    let mut rules = format!("table inet {CLOSED_PORT_TABLE} {{}}\ndelete table inet {CLOSED_PORT_TABLE}\n");
     if closed {
         let chain = "type filter hook input priority 0; policy accept;";
-        rules +=
-            &format!("table inet {CLOSED} {{ chain input {{ {chain} tcp dport {port} reject with tcp reset; }}; }}\n");
+        rules += &format!(
+            "table inet {CLOSED_PORT_TABLE} {{ chain input {{ {chain} tcp dport {port} reject with tcp reset; }}; }}\n"
+        );
     }
-    namespace::inside(&layout.namespace(place), || run("nft", &[&rules]))??;
+    namespace::run_inside(&layout.namespace(place), || run("nft", &[&rules]))??;
     Ok(())
 }
 
-/// Whether a port of a place is closed by [`close_port`].
-pub(crate) fn has_closed_port(layout: &Layout, place: Place) -> Result<bool, NetworkError> {
-    let tables = namespace::inside(&layout.namespace(place), || run("nft", &["list", "tables"]))??;
-    Ok(tables.contains(CLOSED))
+/// Returns whether [`close_port`] has closed a port in this namespace.
+pub(crate) fn has_closed_port(layout: &LabLayout, place: LabNamespace) -> Result<bool, LabNetworkError> {
+    let tables = namespace::run_inside(&layout.namespace(place), || run("nft", &["list", "tables"]))??;
+    Ok(tables.contains(CLOSED_PORT_TABLE))
 }
 
-fn ip(arguments: &[&str]) -> Result<(), ProcessError> {
+fn run_ip(arguments: &[&str]) -> Result<(), ProcessError> {
     run("ip", arguments).map(drop)
 }

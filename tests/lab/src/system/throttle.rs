@@ -1,130 +1,136 @@
-//! Less of the processor or of memory, and a slower disk, for the processes of one cgroup; v1 and v2.
+//! Limits the CPU, memory and disk writes of a cgroup, on v1 and v2.
 //!
-//! What the kernel holds back is real: a throttled etcd waits for its fsync as one on a bad disk does. Left out: reads,
-//! and bytes a second.
+//! The throttling is real: a throttled etcd waits for fsync as it would on a bad disk. Does not limit reads or
+//! bandwidth.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::cgroup::{CgroupError, Cgroups, write};
+use super::cgroup::{CgroupError, CgroupHierarchies, write};
 
-/// Over how long a quota counts.
+/// The CFS quota period.
 const PERIOD_US: u32 = 100_000;
 
-/// Why a disk cannot be slowed down.
+/// Why a disk cannot be throttled.
 #[derive(Debug, thiserror::Error)]
 pub enum ThrottleError {
-    /// The cgroup did not obey.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// Nothing is written to a disk there.
+    /// The path is not on a block device.
     #[error("{} lies on no disk of its own (in memory, or over a network), which cannot be slowed down", .0.display())]
     NoDisk(PathBuf),
 }
 
-/// Gives a cgroup this part of one processor, in percent; none: as much as it wants.
-pub(crate) fn processor(cgroups: &Cgroups, name: &str, percent: Option<u32>) -> Result<(), CgroupError> {
-    let Some(folder) = cgroups.folder("cpu", name) else { return Ok(()) };
+/// Sets a cgroup's CPU quota, in percent of one CPU. `None` removes it.
+pub(crate) fn set_cpu_quota(cgroups: &CgroupHierarchies, name: &str, percent: Option<u32>) -> Result<(), CgroupError> {
+    let Some(dir) = cgroups.controller_dir("cpu", name) else { return Ok(()) };
     let quota_us = percent.map(|percent| PERIOD_US / 100 * percent);
-    let quota = |none: &str| quota_us.map_or_else(|| none.to_owned(), |quota| quota.to_string());
+    let quota = |unlimited: &str| quota_us.map_or_else(|| unlimited.to_owned(), |quota| quota.to_string());
     match cgroups {
-        Cgroups::V1(_) => write(&folder.join("cpu.cfs_quota_us"), &quota("-1")),
-        Cgroups::V2(_) => write(&folder.join("cpu.max"), &format!("{} {PERIOD_US}", quota("max"))),
+        CgroupHierarchies::V1(_) => write(&dir.join("cpu.cfs_quota_us"), &quota("-1")),
+        CgroupHierarchies::V2(_) => write(&dir.join("cpu.max"), &format!("{} {PERIOD_US}", quota("max"))),
     }
 }
 
-/// Gives a cgroup its processors before whatever else the machine does: a control plane that starves beside a compiler
-/// loses its leases, and shows nothing of what is tested.
-pub(crate) fn come_first(cgroups: &Cgroups, name: &str) -> Result<(), CgroupError> {
-    share(cgroups, name, 32 * usual_share(cgroups))
+/// Gives a cgroup CPU priority over the rest of the machine. A control plane that is starved by a compiler loses its
+/// leases, which invalidates the test.
+pub(crate) fn prioritize_cpu(cgroups: &CgroupHierarchies, name: &str) -> Result<(), CgroupError> {
+    set_cpu_weight(cgroups, name, 32 * default_cpu_weight(cgroups))
 }
 
-/// Whether a cgroup has less than it wants.
-pub(crate) fn has_quota(cgroups: &Cgroups, name: &str) -> bool {
-    quota(cgroups, name).is_some()
+/// Returns whether a cgroup has a CPU quota.
+pub(crate) fn has_cpu_quota(cgroups: &CgroupHierarchies, name: &str) -> bool {
+    cpu_quota(cgroups, name).is_some()
 }
 
-/// How many processors a cgroup may use at most; none: as many as there are.
-pub(crate) fn quota(cgroups: &Cgroups, name: &str) -> Option<f64> {
-    let folder = cgroups.folder("cpu", name)?;
+/// Returns a cgroup's quota in CPUs, or `None` if it has none.
+pub(crate) fn cpu_quota(cgroups: &CgroupHierarchies, name: &str) -> Option<f64> {
+    let dir = cgroups.controller_dir("cpu", name)?;
     let file = match cgroups {
-        Cgroups::V1(_) => "cpu.cfs_quota_us",
-        Cgroups::V2(_) => "cpu.max",
+        CgroupHierarchies::V1(_) => "cpu.cfs_quota_us",
+        CgroupHierarchies::V2(_) => "cpu.max",
     };
-    let text = fs::read_to_string(folder.join(file)).ok()?;
-    // v1 says -1 and v2 `max` where there is none.
+    let text = fs::read_to_string(dir.join(file)).ok()?;
+    // Without a quota, v1 has -1 and v2 has `max`.
     let quota_us: u32 = text.split_whitespace().next()?.parse().ok()?;
     Some(f64::from(quota_us) / f64::from(PERIOD_US))
 }
 
-/// The share that a cgroup has of its siblings' processors where nobody says anything else.
-pub(crate) fn usual_share(cgroups: &Cgroups) -> u64 {
+/// Returns the default CPU weight of a cgroup.
+pub(crate) fn default_cpu_weight(cgroups: &CgroupHierarchies) -> u64 {
     match cgroups {
-        Cgroups::V1(_) => 1024,
-        Cgroups::V2(_) => 100,
+        CgroupHierarchies::V1(_) => 1024,
+        CgroupHierarchies::V2(_) => 100,
     }
 }
 
-/// Gives a cgroup its share of the processors, which counts against its siblings alone.
-pub(crate) fn share(cgroups: &Cgroups, name: &str, share: u64) -> Result<(), CgroupError> {
-    let Some(folder) = cgroups.folder("cpu", name) else { return Ok(()) };
+/// Sets a cgroup's CPU weight, which is relative to its siblings.
+pub(crate) fn set_cpu_weight(cgroups: &CgroupHierarchies, name: &str, set_cpu_weight: u64) -> Result<(), CgroupError> {
+    let Some(dir) = cgroups.controller_dir("cpu", name) else { return Ok(()) };
     match cgroups {
-        Cgroups::V1(_) => write(&folder.join("cpu.shares"), &share.to_string()),
-        Cgroups::V2(_) => write(&folder.join("cpu.weight"), &share.clamp(1, 10_000).to_string()),
+        CgroupHierarchies::V1(_) => write(&dir.join("cpu.shares"), &set_cpu_weight.to_string()),
+        CgroupHierarchies::V2(_) => write(&dir.join("cpu.weight"), &set_cpu_weight.clamp(1, 10_000).to_string()),
     }
 }
 
-/// Lets a cgroup use so much memory at most, in bytes; the kernel kills in it what wants more.
-pub(crate) fn memory(cgroups: &Cgroups, name: &str, bytes: u64) -> Result<(), CgroupError> {
-    let Some(folder) = cgroups.folder("memory", name) else { return Ok(()) };
+/// Sets a cgroup's memory limit in bytes. Beyond it, the kernel OOM-kills its processes.
+pub(crate) fn set_memory_limit(cgroups: &CgroupHierarchies, name: &str, bytes: u64) -> Result<(), CgroupError> {
+    let Some(dir) = cgroups.controller_dir("memory", name) else { return Ok(()) };
     let file = match cgroups {
-        Cgroups::V1(_) => "memory.limit_in_bytes",
-        Cgroups::V2(_) => "memory.max",
+        CgroupHierarchies::V1(_) => "memory.limit_in_bytes",
+        CgroupHierarchies::V2(_) => "memory.max",
     };
-    write(&folder.join(file), &bytes.to_string())
+    write(&dir.join(file), &bytes.to_string())
 }
 
-/// Lets a cgroup write so often a second to the disk on which `place` lies; none: as often as it wants.
-pub(crate) fn writes(cgroups: &Cgroups, name: &str, place: &Path, per_s: Option<u32>) -> Result<(), ThrottleError> {
-    let Some(folder) = cgroups.folder(controller(cgroups), name) else { return Ok(()) };
-    let disk = disk(place)?;
-    let (file, line) = match (cgroups, per_s) {
-        (Cgroups::V1(_), per_s) => ("blkio.throttle.write_iops_device", format!("{disk} {}", per_s.unwrap_or(0))),
-        (Cgroups::V2(_), Some(per_s)) => ("io.max", format!("{disk} wiops={per_s}")),
-        (Cgroups::V2(_), None) => ("io.max", format!("{disk} wiops=max")),
+/// Limits a cgroup's write IOPS on the disk that contains `path`. `None` removes the limit.
+pub(crate) fn set_write_iops(
+    cgroups: &CgroupHierarchies,
+    name: &str,
+    path: &Path,
+    iops: Option<u32>,
+) -> Result<(), ThrottleError> {
+    let Some(dir) = cgroups.controller_dir(io_controller(cgroups), name) else { return Ok(()) };
+    let disk = whole_disk(path)?;
+    let (file, line) = match (cgroups, iops) {
+        (CgroupHierarchies::V1(_), iops) => {
+            ("blkio.throttle.write_iops_device", format!("{disk} {}", iops.unwrap_or(0)))
+        }
+        (CgroupHierarchies::V2(_), Some(iops)) => ("io.max", format!("{disk} wiops={iops}")),
+        (CgroupHierarchies::V2(_), None) => ("io.max", format!("{disk} wiops=max")),
     };
-    Ok(write(&folder.join(file), &line)?)
+    Ok(write(&dir.join(file), &line)?)
 }
 
-/// Whether a cgroup's writes are held back.
-pub(crate) fn has_slow_writes(cgroups: &Cgroups, name: &str) -> bool {
-    let Some(folder) = cgroups.folder(controller(cgroups), name) else { return false };
-    let read = |file: &str| fs::read_to_string(folder.join(file)).unwrap_or_default();
+/// Returns whether a cgroup's writes are throttled.
+pub(crate) fn has_write_limit(cgroups: &CgroupHierarchies, name: &str) -> bool {
+    let Some(dir) = cgroups.controller_dir(io_controller(cgroups), name) else { return false };
+    let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default();
     match cgroups {
-        Cgroups::V1(_) => !read("blkio.throttle.write_iops_device").trim().is_empty(),
-        Cgroups::V2(_) => {
-            read("io.max").split_whitespace().any(|word| word.starts_with("wiops=") && word != "wiops=max")
+        CgroupHierarchies::V1(_) => !read("blkio.throttle.write_iops_device").trim().is_empty(),
+        CgroupHierarchies::V2(_) => {
+            read("io.max").split_whitespace().any(|field| field.starts_with("wiops=") && field != "wiops=max")
         }
     }
 }
 
-fn controller(cgroups: &Cgroups) -> &'static str {
+fn io_controller(cgroups: &CgroupHierarchies) -> &'static str {
     match cgroups {
-        Cgroups::V1(_) => "blkio",
-        Cgroups::V2(_) => "io",
+        CgroupHierarchies::V1(_) => "blkio",
+        CgroupHierarchies::V2(_) => "io",
     }
 }
 
-/// The whole disk below `place`, as `MAJOR:MINOR`: the kernel does not throttle a part of one.
-fn disk(place: &Path) -> Result<String, ThrottleError> {
-    let none = || ThrottleError::NoDisk(place.to_owned());
-    let device = fs::metadata(place).map_err(|_| none())?.dev();
+/// Returns the whole disk that contains `path`, as `MAJOR:MINOR`. The kernel does not throttle partitions.
+fn whole_disk(path: &Path) -> Result<String, ThrottleError> {
+    let no_disk = || ThrottleError::NoDisk(path.to_owned());
+    let device = fs::metadata(path).map_err(|_| no_disk())?.dev();
     let (major, minor) = (nix::sys::stat::major(device), nix::sys::stat::minor(device));
-    let told = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).map_err(|_| none())?;
-    if !told.join("partition").exists() {
+    let sysfs_dir = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).map_err(|_| no_disk())?;
+    if !sysfs_dir.join("partition").exists() {
         return Ok(format!("{major}:{minor}"));
     }
-    let whole = fs::read_to_string(told.join("../dev")).map_err(|_| none())?;
-    Ok(whole.trim().to_owned())
+    let parent_device = fs::read_to_string(sysfs_dir.join("../dev")).map_err(|_| no_disk())?;
+    Ok(parent_device.trim().to_owned())
 }

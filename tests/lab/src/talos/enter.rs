@@ -1,8 +1,7 @@
-//! Becoming a node of Talos: the mounts that Docker makes for `talosctl cluster create docker`, and then machined as
-//! process 1.
+//! Turns this process into a Talos node: sets up the mounts that Docker makes for `talosctl cluster create docker`,
+//! then executes machined as PID 1.
 //!
-//! To be called in a mount, PID, UTS, IPC and cgroup namespace of its own: nothing that is mounted here is seen
-//! outside.
+//! Must run in its own mount, PID, UTS, IPC and cgroup namespaces, so that no mount is visible outside.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
@@ -14,11 +13,11 @@ use base64::engine::general_purpose::STANDARD;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{chdir, pivot_root, sethostname};
 
-use crate::layout::{GATEWAY, Layout, Node};
-use crate::system::cgroup::{CgroupError, Cgroups};
+use crate::layout::{GATEWAY, LabLayout, LabNode};
+use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 
-/// Folders of a machine that outlive a boot, and where they are in the node's folder.
-const LASTING: [(&str, &str); 6] = [
+/// Directories that survive a reboot, each with its name in the node's directory.
+const PERSISTENT_DIRS: [(&str, &str); 6] = [
     ("var", "var"),
     ("system/state", "state"),
     ("etc/cni", "cni"),
@@ -26,7 +25,7 @@ const LASTING: [(&str, &str); 6] = [
     ("usr/libexec/kubernetes", "libexec"),
     ("opt", "opt"),
 ];
-/// Devices of the machine that a container has, too.
+/// Host devices that a container also has.
 const DEVICES: [&str; 7] = ["full", "kmsg", "null", "random", "tty", "urandom", "zero"];
 /// Links in /dev.
 const LINKS: [(&str, &str); 5] = [
@@ -39,53 +38,48 @@ const LINKS: [(&str, &str); 5] = [
 /// A node has no other network, so nothing but the loopback device is made for its pods.
 const CNI: &str = r#"{"cniVersion":"1.0.0","name":"lab","plugins":[{"type":"loopback"}]}"#;
 
-/// Why a node did not begin.
+/// The reason why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum EnterError {
-    /// A file or folder.
     #[error("cannot make {}", path.display())]
-    File {
-        /// The file or folder.
+    File { path: PathBuf, source: std::io::Error },
+    /// A system call failed.
+    #[error("cannot {operation} {}", path.display())]
+    Syscall {
+        /// The operation that failed.
+        operation: &'static str,
         path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The kernel refused.
-    #[error("cannot {what} {}", path.display())]
-    Kernel {
-        /// What was tried.
-        what: &'static str,
-        /// Where.
-        path: PathBuf,
-        /// The kernel's reason.
         source: nix::errno::Errno,
     },
-    /// The machine's cgroups.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// This is not a namespace of its own.
+    /// This process is not PID 1 of its own namespace.
     #[error("a node of Talos begins only as process 1 of a PID namespace: `defib-lab up --talos` starts it")]
-    NotFirst,
+    NotPid1,
 }
 
-/// The node's root folder, while it is put together.
-struct Root(PathBuf);
+/// The node's root file system while it is being assembled.
+struct NodeRootfs(PathBuf);
 
 /// Turns this process into machined; returns only when that fails.
 ///
 /// # Errors
 /// [`EnterError`].
-pub fn enter(node: Node) -> Result<std::convert::Infallible, EnterError> {
-    // Outside, machined would end everything on this machine.
+pub fn enter(node: LabNode) -> Result<std::convert::Infallible, EnterError> {
+    // Outside a namespace, machined would kill everything on this host.
     if std::process::id() != 1 {
-        return Err(EnterError::NotFirst);
+        return Err(EnterError::NotPid1);
     }
-    let (layout, cgroups) = (Layout::default(), Cgroups::of_this_machine()?);
+    let (layout, cgroups) = (LabLayout::default(), CgroupHierarchies::detect()?);
     let config = layout.talos_config();
     let config = std::fs::read(&config).map_err(|source| EnterError::File { path: config, source })?;
-    let root = Root::make(&layout, node, &cgroups)?;
-    sethostname(node.name()).map_err(|source| EnterError::Kernel { what: "name", path: root.0.clone(), source })?;
-    root.become_root()?;
+    let root = NodeRootfs::assemble(&layout, node, &cgroups)?;
+    sethostname(node.name()).map_err(|source| EnterError::Syscall {
+        operation: "name",
+        path: root.0.clone(),
+        source,
+    })?;
+    root.pivot()?;
     let source = Command::new("/sbin/init")
         .env_clear()
         .envs([("PLATFORM", "container"), ("container", "docker"), ("TALOSSKU", "2CPU-2048RAM"), ("HOME", "/root")])
@@ -94,151 +88,152 @@ pub fn enter(node: Node) -> Result<std::convert::Infallible, EnterError> {
     Err(EnterError::File { path: "/sbin/init".into(), source })
 }
 
-impl Root {
-    fn make(layout: &Layout, node: Node, cgroups: &Cgroups) -> Result<Root, EnterError> {
-        let own = layout.node(node);
-        let root = Root(own.join("root"));
-        folder(&root.0)?;
+impl NodeRootfs {
+    fn assemble(layout: &LabLayout, node: LabNode, cgroups: &CgroupHierarchies) -> Result<NodeRootfs, EnterError> {
+        let node_dir = layout.node(node);
+        let root = NodeRootfs(node_dir.join("root"));
+        create_dir(&root.0)?;
         root.bind(&layout.talos_root(), "")?;
         root.mount("proc", "proc", "")?;
         root.mount("sysfs", "sys", "")?;
         root.cgroups(cgroups)?;
-        root.devices()?;
-        for at in ["run", "system", "tmp"] {
-            root.mount("tmpfs", at, "mode=0755")?;
+        root.mount_devices()?;
+        for target in ["run", "system", "tmp"] {
+            root.mount("tmpfs", target, "mode=0755")?;
         }
-        folder(&root.at("system/state"))?;
-        for (at, name) in LASTING {
-            let lasting = own.join("lasting").join(name);
-            folder(&lasting)?;
-            root.bind(&lasting, at)?;
+        create_dir(&root.path_of("system/state"))?;
+        for (target, name) in PERSISTENT_DIRS {
+            let persistent = node_dir.join("lasting").join(name);
+            create_dir(&persistent)?;
+            root.bind(&persistent, target)?;
         }
-        write(&root.at("etc/cni/net.d/10-lab.conflist"), CNI)?;
-        let plugin = root.at("opt/cni/bin");
-        folder(&plugin)?;
-        copy(&layout.program("cni-loopback"), &plugin.join("loopback"))?;
+        write_file(&root.path_of("etc/cni/net.d/10-lab.conflist"), CNI)?;
+        let plugin = root.path_of("opt/cni/bin");
+        create_dir(&plugin)?;
+        copy_file(&layout.binary("cni-loopback"), &plugin.join("loopback"))?;
         let texts = [
             ("hostname", format!("{node}\n")),
             ("hosts", format!("127.0.0.1 localhost\n{} {node}\n", node.address())),
             ("resolv.conf", format!("nameserver {GATEWAY}\n")),
         ];
         for (name, text) in texts {
-            let file = own.join(name);
-            write(&file, &text)?;
+            let file = node_dir.join(name);
+            write_file(&file, &text)?;
             root.bind(&file, &format!("etc/{name}"))?;
         }
-        root.spare_the_machine(&own)?;
-        root.process_1(&layout.program("machined"), &own)?;
+        root.protect_host_sysctls(&node_dir)?;
+        root.install_init(&layout.binary("machined"), &node_dir)?;
         Ok(root)
     }
 
-    fn at(&self, place: &str) -> PathBuf {
-        if place.is_empty() { self.0.clone() } else { self.0.join(place) }
+    fn path_of(&self, relative: &str) -> PathBuf {
+        if relative.is_empty() { self.0.clone() } else { self.0.join(relative) }
     }
 
-    /// The node's own part of each cgroup tree.
-    fn cgroups(&self, cgroups: &Cgroups) -> Result<(), EnterError> {
-        let trees = cgroups.trees();
-        if trees.is_empty() {
+    /// Mounts the node's own part of each cgroup hierarchy.
+    fn cgroups(&self, cgroups: &CgroupHierarchies) -> Result<(), EnterError> {
+        let hierarchies = cgroups.v1_mounts();
+        if hierarchies.is_empty() {
             return self.mount("cgroup2", "sys/fs/cgroup", "");
         }
         self.mount("tmpfs", "sys/fs/cgroup", "mode=0755")?;
-        for (name, options) in trees {
-            let at = format!("sys/fs/cgroup/{name}");
-            folder(&self.at(&at))?;
-            self.mount("cgroup", &at, &options)?;
+        for (name, options) in hierarchies {
+            let target = format!("sys/fs/cgroup/{name}");
+            create_dir(&self.path_of(&target))?;
+            self.mount("cgroup", &target, &options)?;
         }
         Ok(())
     }
 
-    fn devices(&self) -> Result<(), EnterError> {
+    fn mount_devices(&self) -> Result<(), EnterError> {
         self.mount("tmpfs", "dev", "mode=0755")?;
-        for (kind, at, options) in [
+        for (fs_type, target, options) in [
             ("devpts", "dev/pts", "newinstance,ptmxmode=0666,mode=0620,gid=5"),
             ("tmpfs", "dev/shm", "mode=1777"),
             ("mqueue", "dev/mqueue", ""),
         ] {
-            folder(&self.at(at))?;
-            self.mount(kind, at, options)?;
+            create_dir(&self.path_of(target))?;
+            self.mount(fs_type, target, options)?;
         }
         for name in DEVICES {
-            let at = format!("dev/{name}");
-            write(&self.at(&at), "")?;
-            self.bind(&Path::new("/dev").join(name), &at)?;
+            let target = format!("dev/{name}");
+            write_file(&self.path_of(&target), "")?;
+            self.bind(&Path::new("/dev").join(name), &target)?;
         }
         for (name, target) in LINKS {
-            let path = self.at("dev").join(name);
+            let path = self.path_of("dev").join(name);
             symlink(target, &path).map_err(|source| EnterError::File { path, source })?;
         }
         Ok(())
     }
 
-    /// The kernel's settings are the whole machine's: only those of the network namespace can be written.
-    fn spare_the_machine(&self, own: &Path) -> Result<(), EnterError> {
-        for at in ["proc/sys", "proc/sys/net"] {
-            self.bind(&self.at(at), at)?;
+    /// Sysctls are host-wide, so only those of the network namespace stay writable.
+    fn protect_host_sysctls(&self, node_dir: &Path) -> Result<(), EnterError> {
+        for target in ["proc/sys", "proc/sys/net"] {
+            self.bind(&self.path_of(target), target)?;
         }
-        self.read_only("proc/sys")?;
-        if self.at("proc/sysrq-trigger").exists() {
+        self.remount_read_only("proc/sys")?;
+        if self.path_of("proc/sysrq-trigger").exists() {
             self.bind(Path::new("/dev/null"), "proc/sysrq-trigger")?;
         }
-        // A machine may lower OOM scores. Talos forgives that it cannot where process 1 is in a user namespace.
-        let map = own.join("uid_map");
-        write(&map, "         0          0 4294967294\n")?;
+        // A real machine may lower OOM scores. Talos tolerates that this fails if PID 1 is in a user namespace.
+        let map = node_dir.join("uid_map");
+        write_file(&map, "         0          0 4294967294\n")?;
         self.bind(&map, "proc/1/uid_map")
     }
 
-    /// A copy of machined that can be run, in memory that only this node sees.
-    fn process_1(&self, machined: &Path, own: &Path) -> Result<(), EnterError> {
-        let room = own.join("process-1");
-        folder(&room)?;
+    /// Installs an executable copy of machined on a tmpfs that only this node sees.
+    fn install_init(&self, machined: &Path, node_dir: &Path) -> Result<(), EnterError> {
+        let init_dir = node_dir.join("process-1");
+        create_dir(&init_dir)?;
         let none = None::<&str>;
-        mount(Some("tmpfs"), &room, Some("tmpfs"), MsFlags::empty(), none).map_err(|source| EnterError::Kernel {
-            what: "mount memory at",
-            path: room.clone(),
-            source,
-        })?;
-        let init = room.join("init");
-        copy(machined, &init)?;
+        mount(Some("tmpfs"), &init_dir, Some("tmpfs"), MsFlags::empty(), none)
+            .map_err(|source| EnterError::Syscall { operation: "mount memory at", path: init_dir.clone(), source })?;
+        let init = init_dir.join("init");
+        copy_file(machined, &init)?;
         std::fs::set_permissions(&init, std::fs::Permissions::from_mode(0o755))
             .map_err(|source| EnterError::File { path: init.clone(), source })?;
         self.bind(&init, "usr/bin/init")
     }
 
-    fn mount(&self, kind: &str, at: &str, options: &str) -> Result<(), EnterError> {
-        let path = self.at(at);
-        let flags = if kind == "tmpfs" { MsFlags::empty() } else { MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC };
-        let flags = if kind == "devpts" { MsFlags::MS_NOSUID } else { flags };
+    fn mount(&self, fs_type: &str, target: &str, options: &str) -> Result<(), EnterError> {
+        let path = self.path_of(target);
+        let flags = if fs_type == "tmpfs" { MsFlags::empty() } else { MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC };
+        let flags = if fs_type == "devpts" { MsFlags::MS_NOSUID } else { flags };
         let options = Some(options).filter(|options| !options.is_empty());
-        mount(Some(kind), &path, Some(kind), flags, options).map_err(|source| EnterError::Kernel {
-            what: "mount",
+        mount(Some(fs_type), &path, Some(fs_type), flags, options).map_err(|source| EnterError::Syscall {
+            operation: "mount",
             path,
             source,
         })
     }
 
-    fn bind(&self, from: &Path, at: &str) -> Result<(), EnterError> {
-        let path = self.at(at);
+    fn bind(&self, from: &Path, target: &str) -> Result<(), EnterError> {
+        let path = self.path_of(target);
         let none = None::<&str>;
-        mount(Some(from), &path, none, MsFlags::MS_BIND | MsFlags::MS_REC, none).map_err(|source| EnterError::Kernel {
-            what: "bind",
+        mount(Some(from), &path, none, MsFlags::MS_BIND | MsFlags::MS_REC, none).map_err(|source| EnterError::Syscall {
+            operation: "bind",
             path,
             source,
         })
     }
 
-    fn read_only(&self, at: &str) -> Result<(), EnterError> {
-        let (path, none) = (self.at(at), None::<&str>);
+    fn remount_read_only(&self, target: &str) -> Result<(), EnterError> {
+        let (path, none) = (self.path_of(target), None::<&str>);
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-        mount(none, &path, none, flags, none).map_err(|source| EnterError::Kernel { what: "protect", path, source })
+        mount(none, &path, none, flags, none).map_err(|source| EnterError::Syscall {
+            operation: "protect",
+            path,
+            source,
+        })
     }
 
-    /// Nothing of the machine's own files is left after this.
-    fn become_root(&self) -> Result<(), EnterError> {
-        let old = self.at("run/old");
-        folder(&old)?;
-        self.read_only("")?;
-        let failed = |what| move |source| EnterError::Kernel { what, path: self.0.clone(), source };
+    /// Pivots into the root. Afterwards none of the host's files are reachable.
+    fn pivot(&self) -> Result<(), EnterError> {
+        let old = self.path_of("run/old");
+        create_dir(&old)?;
+        self.remount_read_only("")?;
+        let failed = |operation| move |source| EnterError::Syscall { operation, path: self.0.clone(), source };
         chdir(&self.0).map_err(failed("enter"))?;
         pivot_root(".", "run/old").map_err(failed("begin at"))?;
         chdir("/").map_err(failed("enter"))?;
@@ -247,18 +242,18 @@ impl Root {
     }
 }
 
-fn folder(path: &Path) -> Result<(), EnterError> {
+fn create_dir(path: &Path) -> Result<(), EnterError> {
     std::fs::create_dir_all(path).map_err(|source| EnterError::File { path: path.to_owned(), source })
 }
 
-fn write(path: &Path, text: &str) -> Result<(), EnterError> {
-    if let Some(above) = path.parent() {
-        folder(above)?;
+fn write_file(path: &Path, text: &str) -> Result<(), EnterError> {
+    if let Some(parent) = path.parent() {
+        create_dir(parent)?;
     }
     std::fs::write(path, text).map_err(|source| EnterError::File { path: path.to_owned(), source })
 }
 
-fn copy(from: &Path, to: &Path) -> Result<(), EnterError> {
+fn copy_file(from: &Path, to: &Path) -> Result<(), EnterError> {
     std::fs::copy(from, to).map(drop).map_err(|source| EnterError::File { path: from.to_owned(), source })
 }
 
@@ -267,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outside_a_namespace_of_its_own_nothing_begins() {
-        assert!(matches!(enter(Node::Cp1), Err(EnterError::NotFirst)));
+    fn refuses_to_run_outside_pid_namespace() {
+        assert!(matches!(enter(LabNode::Cp1), Err(EnterError::NotPid1)));
     }
 }

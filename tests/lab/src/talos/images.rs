@@ -1,6 +1,7 @@
-//! The images of the control plane, served to Talos on the bridge: each has one program of the lab's in it.
+//! A registry on the bridge that serves the control plane images to Talos. Each image contains one of the lab's
+//! binaries.
 //!
-//! Read only, over plain HTTP, and only as far as containerd asks (the distribution specification of OCI).
+//! Read-only, plain HTTP, and only as much of the OCI distribution specification as containerd uses.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -10,125 +11,121 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{OF_BRIDGE, TalosError};
+use super::{BRIDGE_TARGET, TalosLabError};
+use crate::binaries::reported_version;
 use crate::lab::Lab;
-use crate::layout::{GATEWAY, Layout};
-use crate::node::image::{Image, ImageError};
-use crate::programs::reported_version;
+use crate::layout::{GATEWAY, LabLayout};
+use crate::node::image::{ImageBuildError, OciImage};
 use crate::system::libraries::runtime_files;
 use crate::system::namespace;
-use crate::system::process::{ProcessError, leave_running};
+use crate::system::process::{ProcessError, spawn_detached};
 
-/// Where they are served, on the bridge.
+/// The registry's port on the bridge.
 pub(crate) const PORT: u16 = 5000;
-/// For the images to be packed.
-const SERVES_WITHIN: Duration = Duration::from_secs(60);
-/// A request has a few lines.
-const LINES_MAX: usize = 64;
+/// Timeout for building the images and starting the registry.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of lines in a request head.
+const MAX_REQUEST_LINES: usize = 64;
 
-/// The programs that have an image. Its tag is the program's version.
-const PROGRAMS: [&str; 4] = ["etcd", "kubelet", "kube-apiserver", "kube-controller-manager"];
+/// The binaries that have an image. The tag is the binary's version.
+const BINARIES: [&str; 4] = ["etcd", "kubelet", "kube-apiserver", "kube-controller-manager"];
 /// The tags of the sandbox image that containerd may ask for.
 const PAUSE_TAGS: [&str; 2] = ["3.10", "3.10.1"];
 
-/// Why there are no images.
+/// The reason why the images are not served.
 #[derive(Debug, thiserror::Error)]
-pub enum ImagesError {
-    /// One could not be packed.
+pub enum ImageRegistryError {
+    /// An image could not be built.
     #[error(transparent)]
-    Pack(#[from] ImageError),
-    /// The version or the libraries of a program are unknown.
+    Pack(#[from] ImageBuildError),
+    /// A binary's version or libraries could not be determined.
     #[error(transparent)]
     Inspect(#[from] ProcessError),
-    /// A program could not be read.
     #[error("cannot read {}", path.display())]
-    Program {
-        /// The program.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The port is taken, or nobody serves.
+    ReadBinary { path: PathBuf, source: std::io::Error },
+    /// The port is in use, or the registry did not start.
     #[error("no images are served on port {PORT}")]
     Serve(#[source] std::io::Error),
 }
 
 /// Starts the server in the bridge's namespace, and waits until it serves.
-pub(super) fn start(lab: &Lab) -> Result<(), TalosError> {
-    let mut command = Command::new(lab.program_file());
-    command.args(["exec", "--detach", OF_BRIDGE.place.name(), "--"]).arg(lab.program_file()).arg("talos-images");
-    leave_running(command, &lab.layout().run().join("images.log"))?;
-    let began = Instant::now();
-    let bridge = lab.layout().namespace(OF_BRIDGE.place);
+pub(super) fn start(lab: &Lab) -> Result<(), TalosLabError> {
+    let mut command = Command::new(lab.binary_path());
+    command.args(["exec", "--detach", BRIDGE_TARGET.location.name(), "--"]).arg(lab.binary_path()).arg("talos-images");
+    spawn_detached(command, &lab.layout().run_dir().join("images.log"))?;
+    let started = Instant::now();
+    let bridge = lab.layout().namespace(BRIDGE_TARGET.location);
     loop {
-        match namespace::inside(&bridge, || TcpStream::connect((GATEWAY, PORT)))? {
+        match namespace::run_inside(&bridge, || TcpStream::connect((GATEWAY, PORT)))? {
             Ok(_) => return Ok(()),
-            Err(source) if began.elapsed() > SERVES_WITHIN => return Err(ImagesError::Serve(source).into()),
+            Err(source) if started.elapsed() > STARTUP_TIMEOUT => return Err(ImageRegistryError::Serve(source).into()),
             Err(_) => std::thread::sleep(Duration::from_millis(50)),
         }
     }
 }
 
-/// What is served: each document by its place, with the kind of its content.
-type Served = BTreeMap<String, (&'static str, Vec<u8>)>;
+/// The registry's content type and body for each URL path.
+type RegistryContent = BTreeMap<String, (&'static str, Vec<u8>)>;
 
 /// Packs the images and serves them until the process ends.
 ///
 /// # Errors
-/// [`ImagesError`].
-pub fn serve() -> Result<(), ImagesError> {
-    let layout = Layout::default();
-    let mut served = Served::new();
+/// [`ImageRegistryError`].
+pub fn serve() -> Result<(), ImageRegistryError> {
+    let layout = LabLayout::default();
+    let mut content = RegistryContent::new();
     let mut images = Vec::new();
-    for name in PROGRAMS {
-        images.push((name, format!("v{}", reported_version(&layout.program(name))?), pack(&layout, name)?));
+    for name in BINARIES {
+        images.push((name, format!("v{}", reported_version(&layout.binary(name))?), build_image(&layout, name)?));
     }
     for tag in PAUSE_TAGS {
-        images.push(("pause", tag.to_owned(), Image::waiting()?));
+        images.push(("pause", tag.to_owned(), OciImage::pause()?));
     }
     for (name, tag, image) in images {
         let manifest = "application/vnd.oci.image.manifest.v1+json";
-        for place in [tag, image.digest()] {
-            served.insert(format!("/v2/{name}/manifests/{place}"), (manifest, image.manifest.clone()));
+        for reference in [tag, image.digest()] {
+            content.insert(format!("/v2/{name}/manifests/{reference}"), (manifest, image.manifest.clone()));
         }
         for blob in [image.config, image.layer] {
-            let place = format!("/v2/{name}/blobs/{}", crate::node::image::name(&blob));
-            served.insert(place, ("application/octet-stream", blob));
+            let path = format!("/v2/{name}/blobs/{}", crate::node::image::blob_digest(&blob));
+            content.insert(path, ("application/octet-stream", blob));
         }
     }
-    let listener = TcpListener::bind((GATEWAY, PORT)).map_err(ImagesError::Serve)?;
-    let served = Arc::new(served);
+    let listener = TcpListener::bind((GATEWAY, PORT)).map_err(ImageRegistryError::Serve)?;
+    let content = Arc::new(content);
     for stream in listener.incoming().flatten() {
-        let served = Arc::clone(&served);
-        // Who asked and went away asks again.
-        std::thread::spawn(move || drop(answer(&stream, &served)));
+        let content = Arc::clone(&content);
+        // A client that disconnected will retry.
+        std::thread::spawn(move || drop(handle_request(&stream, &content)));
     }
     Ok(())
 }
 
-fn pack(layout: &Layout, name: &str) -> Result<Image, ImagesError> {
-    let read = |path: &Path| std::fs::read(path).map_err(|source| ImagesError::Program { path: path.into(), source });
-    let program = layout.program(name);
+fn build_image(layout: &LabLayout, name: &str) -> Result<OciImage, ImageRegistryError> {
+    let read = |path: &Path| {
+        std::fs::read(path).map_err(|source| ImageRegistryError::ReadBinary { path: path.into(), source })
+    };
+    let binary = layout.binary(name);
     let mut libraries = Vec::new();
-    for library in runtime_files(&program)? {
+    for library in runtime_files(&binary)? {
         libraries.push((library.to_string_lossy().trim_start_matches('/').to_owned(), read(&library)?));
     }
-    Ok(Image::of(&format!("usr/local/bin/{name}"), &read(&program)?, &libraries)?)
+    Ok(OciImage::with_binary(&format!("usr/local/bin/{name}"), &read(&binary)?, &libraries)?)
 }
 
-fn answer(stream: &TcpStream, served: &Served) -> std::io::Result<()> {
-    let mut lines = BufReader::new(stream).lines().take(LINES_MAX);
-    let first = lines.next().transpose()?.unwrap_or_default();
+fn handle_request(stream: &TcpStream, content: &RegistryContent) -> std::io::Result<()> {
+    let mut lines = BufReader::new(stream).lines().take(MAX_REQUEST_LINES);
+    let request_line = lines.next().transpose()?.unwrap_or_default();
     lines.find(|line| line.as_ref().is_ok_and(String::is_empty));
-    let mut words = first.split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let place = Path::new(target.split('?').next().unwrap_or_default()).to_string_lossy().into_owned();
-    let nothing = ("application/json", b"{}".to_vec());
-    let found = served.get(&place).or((place.trim_end_matches('/') == "/v2").then_some(&nothing));
-    let (status, (kind, body)) = found.map_or(("404 Not Found", &nothing), |found| ("200 OK", found));
-    let digest = crate::node::image::name(body);
+    let mut parts = request_line.split(' ');
+    let (method, target) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let path = Path::new(target.split('?').next().unwrap_or_default()).to_string_lossy().into_owned();
+    let empty = ("application/json", b"{}".to_vec());
+    let found = content.get(&path).or((path.trim_end_matches('/') == "/v2").then_some(&empty));
+    let (status, (content_type, body)) = found.map_or(("404 Not Found", &empty), |found| ("200 OK", found));
+    let digest = crate::node::image::blob_digest(body);
     let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nDocker-Content-Digest: {digest}\r\n\
+        "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nDocker-Content-Digest: {digest}\r\n\
          Connection: close\r\n\r\n",
         body.len()
     );

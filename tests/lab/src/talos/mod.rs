@@ -1,146 +1,154 @@
-//! Three control planes of real Talos, in container mode: its own machined, apid, containerd, etcd, kubelet and static
-//! pods, unchanged, with Talos's own VIP. They judge what the simulated machined can only claim.
+//! Three control plane nodes of real Talos in container mode: its own machined, apid, containerd, etcd, kubelet and
+//! static pods, unchanged, with Talos's own VIP. They verify what the simulated machined can only assume.
 //!
-//! **machined takes itself for the first process of a computer. Outside its container it kills every process and
-//! reboots, also with `--help`.** So its file cannot be run where it lies, nor in the root folder of the nodes. A node
-//! is process 1 of a PID namespace, without the right to reboot, and makes a copy that can be run in a mount namespace
-//! of its own ([`enter`]).
+//! **machined assumes that it is the init process of a machine. Outside its container it kills every process and
+//! reboots, even with `--help`.** Its file is therefore not executable, neither in the cache nor in the nodes' root
+//! file system. A node is PID 1 of a PID namespace, without the capability to reboot, and makes an executable copy in
+//! its own mount namespace ([`enter`]).
 //!
-//! The network, the addresses, the credentials and defib's configuration are those of every lab. What container mode
-//! cannot do (reboot, memory and processors of a node's own, a kernel log of its own, Proxmox) stays with the simulated
+//! The network, the addresses, the credentials and defib's configuration are the same as in every lab. What container
+//! mode cannot do (reboot, per-node memory and CPUs, a per-node kernel log, Proxmox) is tested with the simulated
 //! machined.
 
 mod config;
 pub(crate) mod enter;
 pub(crate) mod images;
-mod root;
+mod rootfs;
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::exec::Joined;
+use crate::binaries::ProvidedBinary;
+use crate::exec::ExecTarget;
 use crate::lab::{Lab, LabError};
-use crate::layout::{Layout, Node, Part, Place, cgroup};
-use crate::node::FilesError;
-use crate::programs::Program;
+use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
+use crate::node::NodeFileError;
 use crate::system::cgroup::CgroupError;
 use crate::system::namespace::{self, NamespaceError};
-use crate::system::process::{ProcessError, leave_running, run};
+use crate::system::process::{ProcessError, run, spawn_detached};
 
 pub use enter::EnterError;
-pub use images::ImagesError;
+pub use images::ImageRegistryError;
 
-/// For Talos to answer and to take the order to begin etcd.
-const BEGINS_WITHIN: Duration = Duration::from_secs(120);
-/// Between two tries.
-const AGAIN: Duration = Duration::from_millis(500);
+/// Timeout for Talos to respond and accept the etcd bootstrap.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A node shares the host's kernel log, and Talos dates each record from the uptime. The node's time namespace adds 30
 /// days to the uptime. So every record of the host, such as an OOM kill in another lab, is too old to be a finding.
 const UPTIME_OFFSET_S: u32 = 30 * 24 * 3_600;
 
-/// Why there is no cluster of Talos.
+/// The reason why the Talos cluster could not be started.
 #[derive(Debug, thiserror::Error)]
-pub enum TalosError {
-    /// A file or folder could not be made.
+pub enum TalosLabError {
     #[error(transparent)]
-    Files(#[from] FilesError),
-    /// A cgroup.
+    Files(#[from] NodeFileError),
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// A program of the system is missing, or one refused.
+    /// A system binary is missing or failed.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// A namespace.
     #[error(transparent)]
     Namespace(#[from] NamespaceError),
-    /// The images.
     #[error(transparent)]
-    Images(#[from] ImagesError),
-    /// Talos took no order.
-    #[error("Talos on cp1 does not begin etcd: {said}; what it says is in {}", log.display())]
-    Begins {
-        /// The last refusal.
-        said: String,
-        /// The console of the node.
+    Images(#[from] ImageRegistryError),
+    /// Talos did not accept the bootstrap request.
+    #[error("Talos on cp1 does not begin etcd: {message}; what it says is in {}", log.display())]
+    Bootstrap {
+        /// The last error.
+        message: String,
+        /// The node's console log.
         log: PathBuf,
     },
 }
 
-/// Makes the root folder and the configurations, serves the images, starts the nodes, and has etcd begin.
-pub(crate) fn raise(lab: &Lab, programs: &[Program], say: &dyn Fn(&str)) -> Result<(), TalosError> {
+/// Builds the root file system and the machine config, serves the images, starts the nodes, and bootstraps etcd.
+pub(crate) fn start_cluster(
+    lab: &Lab,
+    programs: &[ProvidedBinary],
+    progress: &dyn Fn(&str),
+) -> Result<(), TalosLabError> {
     let layout = lab.layout();
-    root::make(layout, programs)?;
-    config::make(layout, lab.cgroups())?;
+    rootfs::build(layout, programs)?;
+    config::generate(layout, lab.cgroups())?;
     images::start(lab)?;
-    say("the images are served; starting three nodes of Talos");
-    for node in Node::ALL {
-        start(lab, node)?;
+    progress("the images are served; starting three nodes of Talos");
+    for node in LabNode::CONTROL_PLANES {
+        start_node(lab, node)?;
     }
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
-        match talosctl(layout, Node::Cp1, &["bootstrap"]) {
+        match talosctl(layout, LabNode::Cp1, &["bootstrap"]) {
             Ok(_) => return Ok(()),
-            Err(error) if began.elapsed() > BEGINS_WITHIN || has_ended(lab, Node::Cp1) => {
-                return Err(TalosError::Begins { said: error.to_string(), log: layout.log(Node::Cp1, Part::Machined) });
+            Err(error) if started.elapsed() > BOOTSTRAP_TIMEOUT || has_exited(lab, LabNode::Cp1) => {
+                return Err(TalosLabError::Bootstrap {
+                    message: error.to_string(),
+                    log: layout.log(LabNode::Cp1, LabComponent::Machined),
+                });
             }
-            Err(_) => std::thread::sleep(AGAIN),
+            Err(_) => std::thread::sleep(RETRY_INTERVAL),
         }
     }
 }
 
-/// Whether nothing runs on a node any more. Until its first process is there, it has not ended.
-fn has_ended(lab: &Lab, node: Node) -> bool {
-    let log = std::fs::read_to_string(lab.layout().log(node, Part::Machined)).unwrap_or_default();
-    !log.is_empty() && lab.cgroups().processes(&cgroup(node, None)).is_empty()
+/// Whether all of a node's processes have exited. `false` until its first process has started.
+fn has_exited(lab: &Lab, node: LabNode) -> bool {
+    let log = std::fs::read_to_string(lab.layout().log(node, LabComponent::Machined)).unwrap_or_default();
+    !log.is_empty() && lab.cgroups().processes(&node_cgroup(node, None)).is_empty()
 }
 
-/// Starts a node: in its network namespace and its cgroup, without the rights that Docker keeps from it, too.
-pub(crate) fn start(lab: &Lab, node: Node) -> Result<(), TalosError> {
-    let mut command = Command::new(lab.program_file());
-    command.args(["exec", "--detach", "--part", Part::Machined.name(), node.name(), "--"]);
+/// Starts a node in its network namespace and cgroup, without the capabilities that Docker also drops.
+pub(crate) fn start_node(lab: &Lab, node: LabNode) -> Result<(), TalosLabError> {
+    let mut command = Command::new(lab.binary_path());
+    command.args(["exec", "--detach", "--part", LabComponent::Machined.name(), node.name(), "--"]);
     // The offset needs CAP_SYS_TIME, so it is set first.
     command.args(["unshare", "--time", "--boottime", &UPTIME_OFFSET_S.to_string()]);
     command.args(["setpriv", "--bounding-set", "-sys_boot,-sys_module,-sys_time"]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc", "--cgroup"]);
-    command.args(["--propagation", "private"]).arg(lab.program_file()).args(["talos-node", node.name()]);
-    leave_running(command, &lab.layout().log(node, Part::Machined))?;
+    command.args(["--propagation", "private"]).arg(lab.binary_path()).args(["talos-node", node.name()]);
+    spawn_detached(command, &lab.layout().log(node, LabComponent::Machined))?;
     Ok(())
 }
 
-/// Has the real talosctl ask a node, from the ops host and as an administrator.
-pub(crate) fn talosctl(layout: &Layout, node: Node, arguments: &[&str]) -> Result<String, TalosError> {
-    let (program, config) = (layout.program("talosctl"), layout.talosconfig());
+/// Runs the real talosctl against a node, from the ops host and as an administrator.
+pub(crate) fn talosctl(layout: &LabLayout, node: LabNode, arguments: &[&str]) -> Result<String, TalosLabError> {
+    let (program, config) = (layout.binary("talosctl"), layout.talosconfig());
     let (program, config) = (program.to_string_lossy().into_owned(), config.to_string_lossy().into_owned());
     let address = node.address().to_string();
-    let of = ["--talosconfig", &config, "--context", "admin", "-e", &address, "-n", &address];
-    let place = layout.namespace(Place::Ops);
-    Ok(namespace::inside(&place, || run(&program, &[&of[..], arguments].concat()))??)
+    let flags = ["--talosconfig", &config, "--context", "admin", "-e", &address, "-n", &address];
+    let ops_namespace = layout.namespace(LabNamespace::Ops);
+    Ok(namespace::run_inside(&ops_namespace, || run(&program, &[&flags[..], arguments].concat()))??)
 }
 
 impl Lab {
-    /// What the real talosctl prints when an administrator asks this node.
-    pub fn talosctl(&self, node: Node, arguments: &[&str]) -> Result<String, LabError> {
+    /// Runs the real talosctl against `node` as an administrator, and returns its output.
+    pub fn talosctl(&self, node: LabNode, arguments: &[&str]) -> Result<String, LabError> {
         Ok(talosctl(self.layout(), node, arguments)?)
     }
 
-    /// Has a real Talos shut its node down, as `docker stop` does. Returns at once. Then the node refuses every port.
-    pub fn shut_down_talos(&self, node: Node) -> Result<(), LabError> {
-        self.signal(node, Part::Machined, nix::sys::signal::Signal::SIGTERM)
+    /// Shuts down a real Talos node, as `docker stop` does. Returns at once. Afterwards the node refuses every
+    /// connection.
+    pub fn shut_down_talos(&self, node: LabNode) -> Result<(), LabError> {
+        self.signal(node, LabComponent::Machined, nix::sys::signal::Signal::SIGTERM)
     }
 
-    /// Starts such a node again, with its data.
-    pub fn start_talos(&self, node: Node) -> Result<(), LabError> {
-        self.cgroups().kill_all(&cgroup(node, None))?;
-        Ok(start(self, node)?)
+    /// Restarts a node that was shut down, with its data.
+    pub fn start_talos(&self, node: LabNode) -> Result<(), LabError> {
+        self.cgroups().kill_all(&node_cgroup(node, None))?;
+        Ok(start_node(self, node)?)
     }
 
-    /// Raises a lab of real Talos nodes.
-    pub(crate) fn raise_talos(&self, programs: &[Program], say: &dyn Fn(&str)) -> Result<(), LabError> {
-        Ok(raise(self, programs, say)?)
+    /// Starts a lab of real Talos nodes.
+    pub(crate) fn start_talos_cluster(
+        &self,
+        programs: &[ProvidedBinary],
+        progress: &dyn Fn(&str),
+    ) -> Result<(), LabError> {
+        Ok(start_cluster(self, programs, progress)?)
     }
 }
 
-/// As which the servers of images count.
-pub(crate) const OF_BRIDGE: Joined = Joined { place: Place::Bridge, part: None, detach: true };
+/// Where the image server runs.
+pub(crate) const BRIDGE_TARGET: ExecTarget =
+    ExecTarget { location: LabNamespace::Bridge, component: None, detach: true };

@@ -1,8 +1,8 @@
-//! The virtual address on a network device: put there, announced, taken away.
+//! Adds, announces and removes the VIP on a network device.
 //!
-//! By the system's own `ip` and `arping`, as an operator would: the agent lives in its node's network namespace and so
-//! do they. Neighbours keep the old holder until they hear a gratuitous ARP, so putting the address there without
-//! announcing it would move nothing. Left out: IPv6.
+//! Uses the system's `ip` and `arping`, which run in the node's network namespace like the agent. Neighbors keep the
+//! old holder until they receive a gratuitous ARP, so adding the address without announcing it would move no traffic.
+//! Does not support IPv6.
 
 use std::net::Ipv4Addr;
 use std::process::Stdio;
@@ -10,34 +10,22 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-/// The longest that `ip` or `arping` may take; either needs milliseconds, and `arping` is told to stop after 1 s.
-const TOOL_DEADLINE: Duration = Duration::from_secs(3);
+/// Timeout for `ip` and `arping`. Both need milliseconds, and `arping` is told to stop after 1 s.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why the address is not where it should be.
+/// The reason why the VIP could not be added or removed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AddressError {
-    /// The program could not be run.
-    #[error("cannot run {line}")]
-    Run {
-        /// The command line.
-        line: String,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The program said no.
-    #[error("{line} failed: {said}")]
+pub(super) enum VipAddressError {
+    #[error("cannot run {command}")]
+    Spawn { command: String, source: std::io::Error },
+    #[error("{command} failed: {stderr}")]
     Failed {
-        /// The command line.
-        line: String,
-        /// Its last words, at most one line.
-        said: String,
+        command: String,
+        /// The last line of stderr.
+        stderr: String,
     },
-    /// The program did not end.
-    #[error("{line} did not end within {} s", TOOL_DEADLINE.as_secs())]
-    Hung {
-        /// The command line.
-        line: String,
-    },
+    #[error("{command} did not end within {} s", COMMAND_TIMEOUT.as_secs())]
+    Timeout { command: String },
 }
 
 /// The virtual address, and the device of this namespace that may carry it.
@@ -50,23 +38,25 @@ pub(super) struct VirtualAddress {
 }
 
 impl VirtualAddress {
-    /// Puts the address on the device (without complaint when it is there) and announces it.
-    pub(super) async fn take(&self) -> Result<(), AddressError> {
-        run("ip", &["address", "replace", &self.prefix(), "dev", &self.device]).await?;
+    /// Adds the address to the device, if it is not there yet, and announces it.
+    pub(super) async fn add(&self) -> Result<(), VipAddressError> {
+        run_command("ip", &["address", "replace", &self.prefix(), "dev", &self.device]).await?;
         self.announce().await
     }
 
-    /// Tells the neighbours where the address is, by one gratuitous ARP request.
-    pub(super) async fn announce(&self) -> Result<(), AddressError> {
-        run("arping", &["-q", "-U", "-c", "1", "-w", "1", "-I", &self.device, &self.address.to_string()]).await
+    /// Announces the address with one gratuitous ARP request.
+    pub(super) async fn announce(&self) -> Result<(), VipAddressError> {
+        run_command("arping", &["-q", "-U", "-c", "1", "-w", "1", "-I", &self.device, &self.address.to_string()]).await
     }
 
-    /// Takes the address off the device; true when it was there.
-    pub(super) async fn release(&self) -> Result<bool, AddressError> {
-        match run("ip", &["address", "delete", &self.prefix(), "dev", &self.device]).await {
+    /// Removes the address from the device. Returns whether it was there.
+    pub(super) async fn release(&self) -> Result<bool, VipAddressError> {
+        match run_command("ip", &["address", "delete", &self.prefix(), "dev", &self.device]).await {
             Ok(()) => Ok(true),
-            Err(AddressError::Failed { said, .. }) if said.contains("Cannot assign requested address") => Ok(false),
-            Err(AddressError::Failed { said, .. }) if said.contains("Address not found") => Ok(false),
+            Err(VipAddressError::Failed { stderr, .. }) if stderr.contains("Cannot assign requested address") => {
+                Ok(false)
+            }
+            Err(VipAddressError::Failed { stderr, .. }) if stderr.contains("Address not found") => Ok(false),
             Err(e) => Err(e),
         }
     }
@@ -76,15 +66,17 @@ impl VirtualAddress {
     }
 }
 
-async fn run(program: &str, arguments: &[&str]) -> Result<(), AddressError> {
-    let line = format!("{program} {}", arguments.join(" "));
-    let ran =
+async fn run_command(program: &str, arguments: &[&str]) -> Result<(), VipAddressError> {
+    let command = format!("{program} {}", arguments.join(" "));
+    let output_future =
         Command::new(program).args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).output();
-    let Ok(ended) = tokio::time::timeout(TOOL_DEADLINE, ran).await else { return Err(AddressError::Hung { line }) };
-    let output = ended.map_err(|source| AddressError::Run { line: line.clone(), source })?;
+    let Ok(result) = tokio::time::timeout(COMMAND_TIMEOUT, output_future).await else {
+        return Err(VipAddressError::Timeout { command });
+    };
+    let output = result.map_err(|source| VipAddressError::Spawn { command: command.clone(), source })?;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(AddressError::Failed { line, said: said.lines().last().unwrap_or_default().to_owned() })
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(VipAddressError::Failed { command, stderr: stderr.lines().last().unwrap_or_default().to_owned() })
 }

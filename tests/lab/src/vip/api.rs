@@ -1,7 +1,7 @@
 //! The Lease `plndr-cp-lock`, read and written through one API server.
 //!
-//! A write carries the resourceVersion that was read, so that of two who write one loses (409). Everything that the lab
-//! does not know in the object (labels, annotations) is given back as it was read. Left out: watches, patches.
+//! A write carries the resourceVersion that was read, so one of two concurrent writers loses (409). Metadata that the
+//! lab does not know (labels, annotations) is written back unchanged. Does not use watches or patches.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,79 +10,83 @@ use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::lease::Record;
-use crate::https::{Answer, HttpsClient, HttpsError};
+use super::lease::LeaseSpec;
+use crate::https::{LabHttpsClient, LabHttpsError, LabResponse};
 
-const NAME: &str = "plndr-cp-lock";
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-/// For one request; half of the renew deadline, as Kubernetes' own leader election has it.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
+const LEASE_NAME: &str = "plndr-cp-lock";
+const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+/// Half of the renew deadline, as in Kubernetes' own leader election.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the Lease could not be read or written.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LeaseError {
-    #[error("cannot ask for lease {NAME}")]
-    Asking(#[from] HttpsError),
-    #[error("lease {NAME}: answer {0}")]
+pub(super) enum VipLeaseError {
+    #[error("cannot ask for lease {LEASE_NAME}")]
+    Request(#[from] LabHttpsError),
+    #[error("lease {LEASE_NAME}: answer {0}")]
     Status(u16),
-    #[error("lease {NAME} is not understood")]
+    #[error("lease {LEASE_NAME} is not understood")]
     Body(#[from] serde_json::Error),
 }
 
-/// The Lease as read: its rules, and the metadata that goes back with a write.
+/// The Lease as read: its spec, and the metadata that a write sends back.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Lease {
+pub(super) struct VipLease {
     metadata: Map<String, Value>,
     #[serde(default)]
-    pub(super) spec: Record,
+    pub(super) spec: LeaseSpec,
 }
 
-/// Whether a write won.
-pub(super) enum Stored {
-    Yes,
-    /// It did not, and nothing is broken: lost against another (409), or no `kube-system` yet (404).
-    No(String),
+/// Whether a write succeeded.
+pub(super) enum LeaseWrite {
+    Stored,
+    /// The write was rejected for a benign reason: a conflict (409), or no `kube-system` yet (404).
+    Rejected(String),
 }
 
-/// The Lease, by way of one API server.
+/// A client for the Lease on one API server.
 pub(super) struct LeaseApi {
-    pub(super) client: HttpsClient,
+    pub(super) client: LabHttpsClient,
     pub(super) server: SocketAddr,
 }
 
 impl LeaseApi {
     /// The Lease; `None` when there is none.
-    pub(super) async fn read(&self) -> Result<Option<Lease>, LeaseError> {
-        let answer = self.ask(Method::GET, &format!("{LEASES}/{NAME}"), Vec::new()).await?;
-        match answer.status {
-            200 => Ok(Some(serde_json::from_slice(&answer.body)?)),
+    pub(super) async fn read(&self) -> Result<Option<VipLease>, VipLeaseError> {
+        let response = self.request(Method::GET, &format!("{LEASES_PATH}/{LEASE_NAME}"), Vec::new()).await?;
+        match response.status {
+            200 => Ok(Some(serde_json::from_slice(&response.body)?)),
             404 => Ok(None),
-            status => Err(LeaseError::Status(status)),
+            status => Err(VipLeaseError::Status(status)),
         }
     }
 
-    /// Creates the Lease, or replaces `found` by it unless somebody was faster.
-    pub(super) async fn write(&self, found: Option<&Lease>, record: &Record) -> Result<Stored, LeaseError> {
-        let metadata = found.map_or_else(|| json!({ "name": NAME }), |lease| json!(lease.metadata));
+    /// Creates the Lease, or replaces `current` unless another writer was faster.
+    pub(super) async fn write(
+        &self,
+        current: Option<&VipLease>,
+        record: &LeaseSpec,
+    ) -> Result<LeaseWrite, VipLeaseError> {
+        let metadata = current.map_or_else(|| json!({ "name": LEASE_NAME }), |lease| json!(lease.metadata));
         let object = json!({
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",
             "metadata": metadata,
             "spec": record,
         });
-        let (method, path) = match found {
-            Some(_) => (Method::PUT, format!("{LEASES}/{NAME}")),
-            None => (Method::POST, LEASES.to_owned()),
+        let (method, path) = match current {
+            Some(_) => (Method::PUT, format!("{LEASES_PATH}/{LEASE_NAME}")),
+            None => (Method::POST, LEASES_PATH.to_owned()),
         };
-        match self.ask(method, &path, serde_json::to_vec(&object)?).await?.status {
-            200 | 201 => Ok(Stored::Yes),
-            409 => Ok(Stored::No("lost the lease to a faster one".to_owned())),
-            404 => Ok(Stored::No("there is no kube-system yet".to_owned())),
-            status => Err(LeaseError::Status(status)),
+        match self.request(method, &path, serde_json::to_vec(&object)?).await?.status {
+            200 | 201 => Ok(LeaseWrite::Stored),
+            409 => Ok(LeaseWrite::Rejected("lost the lease to a faster one".to_owned())),
+            404 => Ok(LeaseWrite::Rejected("there is no kube-system yet".to_owned())),
+            status => Err(VipLeaseError::Status(status)),
         }
     }
 
-    async fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Answer, HttpsError> {
-        self.client.ask(self.server, (method, path, body), REQUEST_DEADLINE).await
+    async fn request(&self, method: Method, path: &str, body: Vec<u8>) -> Result<LabResponse, LabHttpsError> {
+        self.client.send(self.server, (method, path, body), REQUEST_TIMEOUT).await
     }
 }

@@ -1,10 +1,10 @@
-//! The agent that moves the virtual address, one a node: kube-vip's part, played by its rules.
+//! The per-node agent that moves the VIP. It emulates kube-vip.
 //!
-//! It stands for the Lease `plndr-cp-lock` in `kube-system` through its *own node's* API server, as kube-vip's manifest
-//! has it: when that API server dies the agent cannot renew, and after the renew deadline it takes the address off. It
-//! puts the address on when it wins, and again at every renewal, and announces it by gratuitous ARP. Like kube-vip it
-//! never asks whether the API server is healthy. The rules are in [`lease`], without clock or network; this file is the
-//! loop. Left out: services of type LoadBalancer, BGP, IPv6, and giving the lease back at the end.
+//! It competes for the Lease `plndr-cp-lock` in `kube-system` through its *own node's* API server, as kube-vip's
+//! manifest does: when that API server dies, the agent cannot renew, and after the renew deadline it removes the
+//! address. It adds the address when it wins and again at every renewal, and announces it by gratuitous ARP. Like
+//! kube-vip, it never checks whether the API server is healthy. The election rules are in [`lease`], without clock or
+//! network; this file is the loop. Does not implement LoadBalancer services, BGP, IPv6, or releasing the lease on exit.
 
 mod address;
 mod api;
@@ -17,190 +17,183 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
-use crate::https::{HttpsClient, HttpsError};
+use crate::https::{LabHttpsClient, LabHttpsError};
 use address::VirtualAddress;
-use api::{LeaseApi, Stored};
-use lease::{Candidate, Timing};
+use api::{LeaseApi, LeaseWrite};
+use lease::{LeaseCandidate, LeaseTiming};
 
-/// What one agent needs.
+/// The options of one agent.
 #[derive(Clone, Debug)]
 pub struct VipAgentOptions {
     /// The node's name, its identity in the Lease.
     pub node: String,
-    /// The address to carry.
     pub vip: Ipv4Addr,
-    /// The device of this namespace that carries it, such as `eth0`.
+    /// The network device in this namespace that gets the VIP, such as `eth0`.
     pub device: String,
     /// The node's own API server.
     pub api: SocketAddr,
-    /// PEM file: the authority of the API server's certificate.
-    pub authority: PathBuf,
+    /// PEM file: the CA of the API server's certificate.
+    pub ca: PathBuf,
     /// PEM file: a certificate that may write Leases in `kube-system`.
     pub certificate: PathBuf,
     /// PEM file: its key.
     pub key: PathBuf,
 }
 
-/// Why the agent could not begin. Once it runs, failures are logged and tried again.
+/// The reason why the agent could not start. Once it runs, failures are logged and retried.
 #[derive(Debug, thiserror::Error)]
-pub enum VipError {
-    /// No client could be made of the files.
+pub enum VipAgentError {
+    /// The HTTPS client could not be built from the files.
     #[error("the vip agent of {node} has no client")]
-    Client {
-        /// Whose agent.
-        node: String,
-        /// What is wrong.
-        source: HttpsError,
-    },
-    /// No event loop.
+    Client { node: String, source: LabHttpsError },
     #[error("the vip agent cannot start its event loop")]
     Runtime(#[source] std::io::Error),
 }
 
-/// Runs until SIGTERM or SIGINT, in the network namespace of its node; it takes the address off before it ends. Its log
-/// goes to stderr, a line for each change and each kind of trouble.
-pub fn run(options: VipAgentOptions) -> Result<(), VipError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(VipError::Runtime)?;
+/// Runs until SIGTERM or SIGINT in its node's network namespace, and removes the address before it exits. Logs each
+/// change and each distinct error to stderr.
+pub fn run(options: VipAgentOptions) -> Result<(), VipAgentError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(VipAgentError::Runtime)?;
     runtime.block_on(async {
-        let mut agent = Agent::new(options)?;
-        let mut terminate =
-            tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).map_err(VipError::Runtime)?;
+        let mut agent = VipAgent::new(options)?;
+        let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
+            .map_err(VipAgentError::Runtime)?;
         tokio::select! {
             () = agent.serve() => {}
             _ = terminate.recv() => {}
             _ = tokio::signal::ctrl_c() => {}
         }
-        agent.let_go("the agent ends").await;
+        agent.release_vip("the agent ends").await;
         Ok(())
     })
 }
 
-struct Agent {
-    candidate: Candidate,
-    timing: Timing,
+struct VipAgent {
+    candidate: LeaseCandidate,
+    timing: LeaseTiming,
     api: LeaseApi,
     address: VirtualAddress,
-    began: Instant,
-    carries: bool,
-    trouble: String,
+    started: Instant,
+    has_vip: bool,
+    last_error: String,
 }
 
-impl Agent {
-    fn new(options: VipAgentOptions) -> Result<Self, VipError> {
-        let client = HttpsClient::new(&options.authority, &options.certificate, &options.key)
-            .map_err(|source| VipError::Client { node: options.node.clone(), source })?;
-        let timing = Timing::KUBE_VIP;
+impl VipAgent {
+    fn new(options: VipAgentOptions) -> Result<Self, VipAgentError> {
+        let client = LabHttpsClient::new(&options.ca, &options.certificate, &options.key)
+            .map_err(|source| VipAgentError::Client { node: options.node.clone(), source })?;
+        let timing = LeaseTiming::KUBE_VIP;
         Ok(Self {
-            candidate: Candidate::new(options.node, timing),
+            candidate: LeaseCandidate::new(options.node, timing),
             timing,
             api: LeaseApi { client, server: options.api },
             address: VirtualAddress { address: options.vip, device: options.device },
-            began: Instant::now(),
+            started: Instant::now(),
             // An agent that was killed may have left the address behind.
-            carries: true,
-            trouble: String::new(),
+            has_vip: true,
+            last_error: String::new(),
         })
     }
 
     async fn serve(&mut self) {
-        self.let_go("it has just started").await;
+        self.release_vip("it has just started").await;
         let mut tick = tokio::time::interval(self.timing.retry);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
-            // Before anything is asked: a machine that was frozen must not serve an address that moved meanwhile.
-            self.give_up_when_late().await;
-            self.attempt_in_time().await;
-            self.give_up_when_late().await;
+            // Check before any request: a machine that was frozen must not serve an address that has moved meanwhile.
+            self.release_if_expired().await;
+            self.attempt_with_deadline().await;
+            self.release_if_expired().await;
         }
     }
 
-    /// One attempt, cut short where the renew deadline passes.
-    async fn attempt_in_time(&mut self) {
+    /// Makes one attempt, which is cancelled at the renew deadline.
+    async fn attempt_with_deadline(&mut self) {
         let deadline = match self.candidate.holds_until() {
-            Some(until) => self.began + until,
+            Some(until) => self.started + until,
             None => Instant::now() + self.timing.renew_deadline,
         };
-        let asked = self.now();
-        let attempt = tokio::time::timeout_at(deadline, self.attempt(asked)).await;
+        let attempt_start = self.now();
+        let attempt = tokio::time::timeout_at(deadline, self.attempt(attempt_start)).await;
         match attempt {
-            Ok(Ok(())) => self.trouble.clear(),
-            Ok(Err(trouble)) => self.complain(trouble),
-            Err(_) => self.complain("no answer before the renew deadline".to_owned()),
+            Ok(Ok(())) => self.last_error.clear(),
+            Ok(Err(error)) => self.log_error(error),
+            Err(_) => self.log_error("no answer before the renew deadline".to_owned()),
         }
     }
 
-    async fn attempt(&mut self, asked: Duration) -> Result<(), String> {
-        let found = self.api.read().await.map_err(|e| chain(&e))?;
-        let stamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    async fn attempt(&mut self, attempt_start: Duration) -> Result<(), String> {
+        let found = self.api.read().await.map_err(|e| error_chain(&e))?;
+        let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
         let spec = found.as_ref().map(|lease| &lease.spec);
-        let Some(wish) = self.candidate.propose(spec, asked, &stamp) else {
-            if !self.candidate.holds(self.now()) {
-                self.let_go("another holds the lease").await;
+        let Some(proposal) = self.candidate.propose(spec, attempt_start, &timestamp) else {
+            if !self.candidate.is_holder(self.now()) {
+                self.release_vip("another holds the lease").await;
             }
             return Ok(());
         };
-        match self.api.write(found.as_ref(), &wish).await.map_err(|e| chain(&e))? {
-            Stored::Yes => {
-                self.candidate.stored(wish, asked, self.now());
-                self.carry().await
+        match self.api.write(found.as_ref(), &proposal).await.map_err(|e| error_chain(&e))? {
+            LeaseWrite::Stored => {
+                self.candidate.on_stored(proposal, attempt_start, self.now());
+                self.claim_vip().await
             }
-            Stored::No(why) => Err(why),
+            LeaseWrite::Rejected(reason) => Err(reason),
         }
     }
 
-    /// Puts the address there also where it should be already, as kube-vip does: somebody may have taken it off.
-    async fn carry(&mut self) -> Result<(), String> {
-        // Set first: an attempt that is cut short may have put the address there already.
-        if !std::mem::replace(&mut self.carries, true) {
+    /// Adds the address even if it should already be there, as kube-vip does: somebody may have removed it.
+    async fn claim_vip(&mut self) -> Result<(), String> {
+        // Set this first: a cancelled attempt may already have added the address.
+        if !std::mem::replace(&mut self.has_vip, true) {
             self.log("holds the lease: takes the address");
         }
-        self.address.take().await.map_err(|e| chain(&e))
+        self.address.add().await.map_err(|e| error_chain(&e))
     }
 
-    async fn give_up_when_late(&mut self) {
+    async fn release_if_expired(&mut self) {
         let now = self.now();
-        if !self.candidate.holds(now) {
-            self.let_go("the lease could not be renewed in time").await;
+        if !self.candidate.is_holder(now) {
+            self.release_vip("the lease could not be renewed in time").await;
         }
     }
 
-    async fn let_go(&mut self, why: &str) {
-        if !self.carries {
+    async fn release_vip(&mut self, reason: &str) {
+        if !self.has_vip {
             return;
         }
         match self.address.release().await {
             Ok(was_there) => {
-                self.carries = false;
+                self.has_vip = false;
                 if was_there {
-                    self.log(&format!("takes the address off: {why}"));
+                    self.log(&format!("takes the address off: {reason}"));
                 }
             }
-            Err(e) => self.complain(chain(&e)),
+            Err(e) => self.log_error(error_chain(&e)),
         }
     }
 
-    /// Logs a trouble once, not at every attempt.
-    fn complain(&mut self, trouble: String) {
-        if trouble != self.trouble {
-            self.log(&trouble);
-            self.trouble = trouble;
+    /// Logs an error once, not on every attempt.
+    fn log_error(&mut self, error: String) {
+        if error != self.last_error {
+            self.log(&error);
+            self.last_error = error;
         }
     }
 
     fn log(&self, line: &str) {
-        let stamp = humantime::format_rfc3339_millis(SystemTime::now());
-        // Nobody is left to be told when the log itself cannot be written.
-        let _ = writeln!(std::io::stderr(), "{stamp} {line}");
+        let timestamp = humantime::format_rfc3339_millis(SystemTime::now());
+        // A failure to write the log cannot be reported anywhere.
+        let _ = writeln!(std::io::stderr(), "{timestamp} {line}");
     }
 
     fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 }
 
 /// An error with its causes on one line.
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |e| e.source()).map(ToString::to_string);
     causes.collect::<Vec<_>>().join(": ")
 }

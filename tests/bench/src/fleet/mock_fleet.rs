@@ -1,0 +1,287 @@
+//! Many healthy mock control planes in one thread. Each has its own node addresses and VIP on the loopback interface.
+//!
+//! One port serves everything: the path selects API server, etcd or Talos, and the dialled address selects the cluster
+//! and node. Clients and servers use certificates from one CA. Faults are not simulated.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::future::ready;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+
+use super::responses;
+use crate::error::BenchError;
+
+/// An API server's response to every request. For readiness only the status code is read.
+const VERSION: &[u8] = b"{\"gitVersion\": \"v1.34.4\"}";
+/// The number of clusters that share the second byte of their addresses.
+const CLUSTERS_PER_ROW: u16 = 250;
+
+/// The nodes of each cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ClusterShape {
+    pub(super) control_planes: u8,
+    /// Workers are known to etcd and the API servers, but serve nothing themselves.
+    pub(super) workers: u16,
+}
+
+impl ClusterShape {
+    pub(super) const DEFAULT: ClusterShape = ClusterShape { control_planes: 3, workers: 0 };
+}
+
+/// A node of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct MockNodeId {
+    pub(super) cluster: u16,
+    /// From 1; the last byte of its address.
+    pub(super) node: u8,
+}
+
+impl MockNodeId {
+    pub(super) fn address(self) -> Ipv4Addr {
+        Ipv4Addr::new(
+            127,
+            10 + (self.cluster / CLUSTERS_PER_ROW) as u8,
+            1 + (self.cluster % CLUSTERS_PER_ROW) as u8,
+            self.node,
+        )
+    }
+
+    fn from_address(address: IpAddr) -> Option<Self> {
+        let IpAddr::V4(address) = address else { return None };
+        let [127, row, column, node] = address.octets() else { return None };
+        let cluster = u16::from(row.checked_sub(10)?) * CLUSTERS_PER_ROW + u16::from(column.checked_sub(1)?);
+        // The first node holds the virtual address.
+        Some(Self { cluster, node: if node == VIP_OCTET { 1 } else { node } })
+    }
+
+    pub(super) fn name(self) -> String {
+        format!("cp{}", self.node)
+    }
+}
+
+/// The last byte of a virtual address.
+const VIP_OCTET: u8 = 100;
+
+/// The intervals between each etcd's status requests, and the total number of requests.
+#[derive(Debug, Default)]
+struct RequestStats {
+    requests: u64,
+    last: HashMap<MockNodeId, Instant>,
+    intervals_ms: Vec<f64>,
+}
+
+/// A mock fleet that serves until the process exits.
+#[derive(Debug)]
+pub(super) struct MockFleet {
+    dir: PathBuf,
+    clusters: u16,
+    shape: ClusterShape,
+    port: u16,
+    stats: Arc<Mutex<RequestStats>>,
+}
+
+impl MockFleet {
+    /// Starts serving, and writes the client certificates to a directory.
+    pub(super) fn start(dir: &Path, clusters: u16, shape: ClusterShape) -> Result<Self, BenchError> {
+        let ca = MockCa::new()?;
+        ca.write(dir)?;
+        let acceptors = ca.acceptors(clusters, shape)?;
+        let listener = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).map_err(BenchError::file("a port"))?;
+        let port = listener.local_addr().map_err(BenchError::file("a port"))?.port();
+        listener.set_nonblocking(true).map_err(BenchError::file("a port"))?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(BenchError::file("an event loop"))?;
+        let stats = Arc::new(Mutex::new(RequestStats::default()));
+        let server_stats = Arc::clone(&stats);
+        std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, shape, server_stats)));
+        Ok(Self { dir: dir.to_owned(), clusters, shape, port, stats })
+    }
+
+    /// Returns a defib configuration that watches all clusters.
+    pub(super) fn config(&self, listen: SocketAddr) -> String {
+        let (port, dir) = (self.port, self.dir.display());
+        let files = format!("{{ ca: {dir}/ca.crt, certificate: {dir}/client.crt, key: {dir}/client.key }}");
+        let cluster = |cluster: u16| {
+            let address = |node| MockNodeId { cluster, node }.address();
+            let node = |node| format!("      - {{ name: cp{node}, address: {} }}\n", address(node));
+            let nodes: String = (1..=self.shape.control_planes).map(node).collect();
+            format!(
+                "  - name: c{cluster:03}
+    vip: {}:{port}
+    ports: {{ apiserver: {port}, etcd: {port}, talos: {port} }}
+    nodes:
+{nodes}    kubernetes: {files}
+    etcd: {files}
+    talos: {{ talosconfig: {dir}/talosconfig }}
+",
+                address(VIP_OCTET)
+            )
+        };
+        let clusters: String = (0..self.clusters).map(cluster).collect();
+        format!("mode: observe\njournal: {dir}/journal\nlisten: {listen}\nclusters:\n{clusters}")
+    }
+
+    /// Returns the intervals between etcd status requests since the last call, in milliseconds.
+    pub(super) fn take_intervals_ms(&self) -> Vec<f64> {
+        std::mem::take(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner).intervals_ms)
+    }
+
+    /// Returns the number of requests since the last call.
+    pub(super) fn take_request_count(&self) -> u64 {
+        std::mem::take(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner).requests)
+    }
+}
+
+async fn serve(
+    listener: std::net::TcpListener,
+    acceptors: HashMap<MockNodeId, TlsAcceptor>,
+    shape: ClusterShape,
+    stats: Arc<Mutex<RequestStats>>,
+) {
+    let Ok(listener) = TcpListener::from_std(listener) else { return };
+    let metrics = Bytes::from(responses::etcd_metrics());
+    loop {
+        let Ok((stream, _)) = listener.accept().await else { continue };
+        let node_id = stream.local_addr().ok().and_then(|address| MockNodeId::from_address(address.ip()));
+        let Some((node_id, acceptor)) = node_id.and_then(|node_id| Some((node_id, acceptors.get(&node_id)?.clone())))
+        else {
+            continue;
+        };
+        tokio::spawn(serve_connection(stream, acceptor, (node_id, shape), metrics.clone(), Arc::clone(&stats)));
+    }
+}
+
+async fn serve_connection(
+    stream: TcpStream,
+    acceptor: TlsAcceptor,
+    (node_id, shape): (MockNodeId, ClusterShape),
+    metrics: Bytes,
+    stats: Arc<Mutex<RequestStats>>,
+) {
+    let _ = stream.set_nodelay(true);
+    let Ok(stream) = acceptor.accept(stream).await else { return };
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (metrics, stats) = (metrics.clone(), Arc::clone(&stats));
+        async move {
+            let path = request.uri().path().to_owned();
+            stats.lock().unwrap_or_else(PoisonError::into_inner).requests += 1;
+            if path.ends_with("/Status") {
+                let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
+                if let Some(last) = stats.last.insert(node_id, Instant::now()) {
+                    stats.intervals_ms.push(last.elapsed().as_secs_f64() * 1_000.0);
+                }
+            }
+            let plain = |body| Response::new(Full::new(body).with_trailers(ready(None)));
+            Ok::<_, Infallible>(match path.as_str() {
+                "/metrics" => plain(metrics),
+                "/api/v1/nodes" => plain(responses::node_table(node_id, shape).into()),
+                _ if !is_http2 => plain(Bytes::from_static(VERSION)),
+                _ => {
+                    let request = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+                    grpc_reply(responses::grpc_response(&path, &request, node_id, shape))
+                }
+            })
+        }
+    });
+    // An error only means that the client has disconnected.
+    let _ = if is_http2 {
+        let http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        http.serve_connection(TokioIo::new(stream), service).await
+    } else {
+        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await
+    };
+}
+
+type Trailers = std::future::Ready<Option<Result<HeaderMap, Infallible>>>;
+type GrpcBody = http_body_util::combinators::WithTrailers<Full<Bytes>, Trailers>;
+
+/// Builds a gRPC response. `None` becomes status 5, *not found*.
+fn grpc_reply(payload: Option<Vec<u8>>) -> Response<GrpcBody> {
+    let status = HeaderValue::from_static(if payload.is_some() { "0" } else { "5" });
+    let trailers = HeaderMap::from_iter([(hyper::header::HeaderName::from_static("grpc-status"), status)]);
+    let body = Full::new(Bytes::from(payload.unwrap_or_default()));
+    let mut response = Response::new(body.with_trailers(ready(Some(Ok(trailers)))));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
+/// The CA that signs all certificates here.
+struct MockCa {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: rcgen::Certificate,
+}
+
+impl MockCa {
+    fn new() -> Result<Self, BenchError> {
+        let mut params = CertificateParams::new(Vec::new())?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate()?;
+        let certificate = params.self_signed(&key)?;
+        Ok(Self { issuer: Issuer::new(params, key), certificate })
+    }
+
+    /// Writes the client's files: one credential for API servers, etcd and Talos.
+    fn write(&self, dir: &Path) -> Result<(), BenchError> {
+        let key = KeyPair::generate()?;
+        let mut params = CertificateParams::new(Vec::new())?;
+        params.distinguished_name.push(DnType::OrganizationName, "os:reader");
+        let certificate = params.signed_by(&key, &self.issuer)?.pem();
+        let (ca, key) = (self.certificate.pem(), key.serialize_pem());
+        let [packed_ca, packed_certificate, packed_key] = [&ca, &certificate, &key].map(|text| STANDARD.encode(text));
+        let talosconfig = format!(
+            "context: swarm\ncontexts:\n  swarm:\n    ca: {packed_ca}\n    crt: {packed_certificate}\n    key: {packed_key}\n"
+        );
+        let files = [("ca.crt", ca), ("client.crt", certificate), ("client.key", key), ("talosconfig", talosconfig)];
+        for (name, text) in files {
+            let file = dir.join(name);
+            std::fs::write(&file, text).map_err(BenchError::file(file))?;
+        }
+        Ok(())
+    }
+
+    /// Builds a TLS acceptor for every node, each with its own certificate and a shared key.
+    fn acceptors(&self, clusters: u16, shape: ClusterShape) -> Result<HashMap<MockNodeId, TlsAcceptor>, BenchError> {
+        let mut clients = RootCertStore::empty();
+        clients.add(self.certificate.der().clone())?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(clients), Arc::clone(&provider)).build();
+        let verifier = verifier.map_err(|error| rustls::Error::General(error.to_string()))?;
+        let key = KeyPair::generate()?;
+        let acceptor = |node_id: MockNodeId| {
+            let mut params = CertificateParams::new(Vec::new())?;
+            params.distinguished_name.push(DnType::CommonName, node_id.name());
+            let addresses = [node_id, MockNodeId { node: VIP_OCTET, ..node_id }]
+                .map(|node_id| SanType::IpAddress(node_id.address().into()));
+            params.subject_alt_names = addresses.to_vec();
+            let chain = vec![params.signed_by(&key, &self.issuer)?.der().clone()];
+            let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
+                .with_safe_default_protocol_versions()?
+                .with_client_cert_verifier(Arc::clone(&verifier))
+                .with_single_cert(chain, PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            Ok((node_id, TlsAcceptor::from(Arc::new(config))))
+        };
+        let node_ids =
+            (0..clusters).flat_map(|cluster| (1..=shape.control_planes).map(move |node| MockNodeId { cluster, node }));
+        node_ids.map(acceptor).collect()
+    }
+}

@@ -1,0 +1,249 @@
+//! The responses of a healthy control plane, in protocol buffers and Prometheus text.
+//!
+//! Messages are encoded by field number: the benchmark needs only a few fields of each response, and a realistic size.
+
+use std::fmt::Write as _;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde_json::json;
+
+use super::mock_fleet::{ClusterShape, MockNodeId};
+
+/// A real etcd's metrics, reduced to the few that defib reads.
+const METRICS: &str = include_str!("../../../expositions/etcd-3.6.16.txt");
+/// The size of a real etcd's full metrics.
+const METRICS_BYTES: usize = 134_000;
+/// The number of lines in a machine's kernel log.
+const KERNEL_LINES: u64 = 900;
+/// The growth of the applied index per second.
+const ENTRIES_PER_SECOND: u64 = 10;
+/// The etcd key prefix of node leases.
+const LEASE_PREFIX: &str = "/registry/leases/kube-node-lease/";
+const RENEWED_EVERY_S: u64 = 10;
+/// The number of leases that defib requests at once.
+const PAGE_SIZE: usize = 180;
+const SERVICES: [&str; 8] = ["apid", "containerd", "cri", "etcd", "kubelet", "machined", "trustd", "udevd"];
+const PODS: [&str; 5] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-flannel", "kube-proxy"];
+
+/// A protobuf message being encoded.
+#[derive(Clone, Default)]
+struct ProtoBuilder(Vec<u8>);
+
+impl ProtoBuilder {
+    fn varint(&mut self, mut value: u64) {
+        while value >= 0x80 {
+            self.0.push((value & 0x7f) as u8 | 0x80);
+            value >>= 7;
+        }
+        self.0.push(value as u8);
+    }
+
+    fn number(mut self, field: u64, value: u64) -> Self {
+        self.varint(field << 3);
+        self.varint(value);
+        self
+    }
+
+    fn double(mut self, field: u64, value: f64) -> Self {
+        self.varint(field << 3 | 1);
+        self.0.extend(value.to_le_bytes());
+        self
+    }
+
+    fn bytes(mut self, field: u64, value: impl AsRef<[u8]>) -> Self {
+        self.varint(field << 3 | 2);
+        self.varint(value.as_ref().len() as u64);
+        self.0.extend(value.as_ref());
+        self
+    }
+
+    fn each<T>(self, items: impl IntoIterator<Item = T>, add: impl Fn(Self, T) -> Self) -> Self {
+        items.into_iter().fold(self, add)
+    }
+
+    /// Returns the message with gRPC framing.
+    fn framed(&self) -> Vec<u8> {
+        let length = u32::try_from(self.0.len()).unwrap_or(u32::MAX);
+        [&[0], length.to_be_bytes().as_slice(), &self.0].concat()
+    }
+}
+
+impl AsRef<[u8]> for ProtoBuilder {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Returns the framed response messages, or `None` for an unknown method.
+pub(super) fn grpc_response(path: &str, request: &[u8], node_id: MockNodeId, shape: ClusterShape) -> Option<Vec<u8>> {
+    let (service, call) = path.trim_start_matches('/').split_once('/')?;
+    let message = match service {
+        "machine.MachineService" => {
+            // Logs are not requested while an API server is running, so they are empty.
+            if call == "Logs" {
+                return Some(Vec::new());
+            }
+            if call == "Dmesg" {
+                let line =
+                    |at| format!("kern: info: [2026-01-01T00:00:00.{at:06}Z]: usb 1-1.{at}: New USB device found");
+                return Some(
+                    (0..KERNEL_LINES).flat_map(|at| ProtoBuilder::default().bytes(2, line(at)).framed()).collect(),
+                );
+            }
+            ProtoBuilder::default().bytes(1, talos_response(call, node_id)?)
+        }
+        "cosi.resource.State" if call == "Watch" => ProtoBuilder::default().bytes(1, bootstrapped_event()),
+        "cosi.resource.State" => ProtoBuilder::default().bytes(1, resource_response(request, node_id)?),
+        _ => etcd_response(call, request, node_id, shape)?,
+    };
+    Some(message.framed())
+}
+
+fn etcd_response(
+    call: &str,
+    request: &[u8],
+    MockNodeId { cluster, node }: MockNodeId,
+    shape: ClusterShape,
+) -> Option<ProtoBuilder> {
+    let member = |node: u8| 0xab00 + u64::from(node);
+    let index = unix_time().as_secs() * ENTRIES_PER_SECOND;
+    let header =
+        ProtoBuilder::default().number(1, 0xc0_ffee + u64::from(cluster)).number(2, member(node)).number(3, index);
+    let response = ProtoBuilder::default().bytes(1, header.number(4, 7));
+    Some(match call {
+        "Status" => {
+            let status = response.bytes(2, "3.6.16").number(3, 60 << 20).number(4, member(1)).number(5, index);
+            status.number(6, 7).number(7, index).number(9, 40 << 20).bytes(11, "3.6.0").number(12, 8 << 30)
+        }
+        "MemberList" => response.each(1..=shape.control_planes, |list, node| {
+            let [peers, clients] =
+                [2380, 2379].map(|port| format!("https://{}:{port}", MockNodeId { cluster, node }.address()));
+            let info = ProtoBuilder::default().number(1, member(node)).bytes(2, format!("cp{node}"));
+            list.bytes(2, info.bytes(3, peers).bytes(4, clients))
+        }),
+        "Range" => range_response(response, request, shape),
+        "Alarm" => response,
+        _ => return None,
+    })
+}
+
+/// The names of all nodes, in the order of their keys.
+fn node_names(ClusterShape { control_planes: planes, workers }: ClusterShape) -> impl Iterator<Item = String> {
+    (1..=planes).map(|node| format!("cp{node}")).chain((1..=workers).map(|worker| format!("worker-{worker:04}")))
+}
+
+/// Returns a page of node leases if the range starts at one of their keys, or the number of namespaces. No other key
+/// exists.
+fn range_response(response: ProtoBuilder, request: &[u8], shape: ClusterShape) -> ProtoBuilder {
+    // The five-byte gRPC header is followed by the first field's tag, its length and the key.
+    let from = request.get(6).and_then(|length| request.get(7..7 + usize::from(*length)));
+    if from == Some(b"/registry/namespaces/") {
+        return response.number(4, 4);
+    }
+    let Some(from) = from.filter(|from| from.starts_with(LEASE_PREFIX.as_bytes())) else { return response };
+    let mut keys = node_names(shape).map(|name| format!("{LEASE_PREFIX}{name}")).filter(|key| key.as_bytes() >= from);
+    let revision = unix_time().as_secs() / RENEWED_EVERY_S;
+    let lease = |key| ProtoBuilder::default().bytes(1, key).number(2, 1).number(3, revision).number(4, revision);
+    let page = response.each(keys.by_ref().take(PAGE_SIZE), |page, key| page.bytes(2, lease(key)));
+    page.number(3, keys.next().is_some().into())
+}
+
+/// Returns an API server's response to `kubectl get nodes -o wide`.
+pub(super) fn node_table(node_id: MockNodeId, shape: ClusterShape) -> String {
+    let columns = ["Name", "Status", "Roles", "Age", "Version", "Internal-IP", "External-IP", "OS-Image"];
+    let columns: Vec<_> =
+        columns.iter().chain(&["Kernel-Version", "Container-Runtime"]).map(|name| json!({ "name": name })).collect();
+    let row = |(name, number): (String, u32)| {
+        let (role, address) = match u8::try_from(number) {
+            Ok(node) if node <= shape.control_planes => ("control-plane", MockNodeId { node, ..node_id }.address()),
+            _ => ("<none>", (0x7f09_0000 + number).into()),
+        };
+        let cells = json!([
+            name,
+            "Ready",
+            role,
+            "90d",
+            "v1.34.4",
+            address,
+            "<none>",
+            "Talos (v1.13.2)",
+            "6.18.0-talos",
+            "containerd://2.2.0"
+        ]);
+        json!({ "cells": cells, "object": null })
+    };
+    let rows: Vec<_> = node_names(shape).zip(1..).map(row).collect();
+    json!({ "kind": "Table", "columnDefinitions": columns, "rows": rows }).to_string()
+}
+
+fn talos_response(call: &str, node_id: MockNodeId) -> Option<ProtoBuilder> {
+    let response = ProtoBuilder::default().bytes(1, ProtoBuilder::default().bytes(1, node_id.name()));
+    let now = unix_time();
+    let uptime = now.as_secs_f64() % 1e6;
+    Some(match call {
+        "Version" => response.bytes(2, ProtoBuilder::default().bytes(1, "v1.13.2")),
+        "ServiceList" => response.each(SERVICES, |list, id| {
+            let healthy = ProtoBuilder::default().number(2, 1);
+            list.bytes(2, ProtoBuilder::default().bytes(1, id).bytes(2, "Running").bytes(4, healthy))
+        }),
+        "Containers" => response.each(PODS, |list, name| {
+            let pod = format!("kube-system/{name}-{}", node_id.name());
+            let info = ProtoBuilder::default().bytes(1, "k8s.io").bytes(2, format!("{pod}:{name}:0123456789ab"));
+            let info = info.bytes(3, "registry.k8s.io/x:v1.34.4").number(4, 2_000).bytes(5, "CONTAINER_RUNNING");
+            list.bytes(2, info.bytes(6, pod).bytes(7, name).bytes(9, "0123456789ab".repeat(5)))
+        }),
+        "Memory" => {
+            response.bytes(2, ProtoBuilder::default().number(1, 16 << 20).number(2, 6 << 20).number(3, 10 << 20))
+        }
+        "LoadAvg" => response.double(2, 0.5).double(3, 0.5).double(4, 0.5),
+        "SystemStat" => {
+            let times = ProtoBuilder::default().double(1, uptime * 0.3).double(3, uptime * 0.1).double(4, uptime * 3.5);
+            response.number(2, 1_700_000_000).bytes(3, times).number(9, 2)
+        }
+        "DiskStats" => response.bytes(3, ProtoBuilder::default().bytes(1, "sda").number(6, uptime as u64 * 30)),
+        "Mounts" => {
+            let disk = ProtoBuilder::default().bytes(1, "/dev/sda6").number(2, 100 << 30).number(3, 80 << 30);
+            response.bytes(2, disk.bytes(4, "/var"))
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the event that ends a watch's initial sync, which carries the machine's time.
+fn bootstrapped_event() -> ProtoBuilder {
+    let now = unix_time();
+    let now = ProtoBuilder::default().number(1, now.as_secs()).number(2, now.subsec_nanos().into());
+    ProtoBuilder::default()
+        .bytes(1, ProtoBuilder::default().bytes(1, ProtoBuilder::default().bytes(7, now)))
+        .number(2, 3)
+}
+
+/// Returns a machine's stage or host name resource.
+fn resource_response(request: &[u8], node_id: MockNodeId) -> Option<ProtoBuilder> {
+    let mentions = |kind: &str| request.windows(kind.len()).any(|part| part == kind.as_bytes());
+    let content = if mentions("MachineStatuses") {
+        ProtoBuilder::default().number(1, 4).bytes(2, ProtoBuilder::default().number(1, 1))
+    } else if mentions("HostnameStatuses") {
+        ProtoBuilder::default().bytes(1, node_id.name())
+    } else {
+        return None;
+    };
+    Some(ProtoBuilder::default().bytes(2, ProtoBuilder::default().bytes(1, content)))
+}
+
+/// Returns the body of etcd's `/metrics`.
+pub(super) fn etcd_metrics() -> String {
+    let mut text = METRICS.to_owned();
+    for at in 0.. {
+        if text.len() >= METRICS_BYTES {
+            break;
+        }
+        let labels = format!("grpc_code=\"Aborted\",grpc_method=\"Call{at}\",grpc_service=\"etcdserverpb.KV\"");
+        let _ = writeln!(text, "grpc_server_handled_total{{{labels},grpc_type=\"unary\"}} 0");
+    }
+    text
+}
+
+fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}

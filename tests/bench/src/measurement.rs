@@ -1,0 +1,160 @@
+//! A measurement: its samples, their distribution, and whether it meets its goal.
+//!
+//! A percentile is the smallest sample that at least that share of all samples do not exceed, so every reported value
+//! was actually measured.
+
+use serde::Serialize;
+
+/// One line of the table, one object of the JSON.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Measurement {
+    /// What was measured.
+    pub(crate) name: String,
+    /// How many samples there are.
+    pub(crate) n: usize,
+    /// The median.
+    pub(crate) p50: f64,
+    /// The 99th percentile; with fewer than 100 samples it is the largest.
+    pub(crate) p99: f64,
+    /// The largest.
+    pub(crate) max: f64,
+    /// The unit of all values.
+    pub(crate) unit: &'static str,
+    /// The goal, if there is one.
+    pub(crate) goal: Option<MeasurementGoal>,
+    /// Whether the goal is met. `None` without a goal.
+    pub(crate) met: Option<bool>,
+    /// Every value, from the smallest to the largest.
+    pub(crate) samples: Vec<f64>,
+    /// Additional information, such as the findings that were counted.
+    pub(crate) note: String,
+}
+
+/// An upper bound on one statistic.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(tag = "of", content = "bound", rename_all = "lowercase")]
+pub(crate) enum MeasurementGoal {
+    /// The 99th percentile is at most this.
+    P99(f64),
+    /// The median is at most this.
+    Median(f64),
+}
+
+impl Measurement {
+    /// Summarizes samples. Without any, every value is NaN, which prints as `-` and is not a JSON number.
+    pub(crate) fn from_samples(
+        name: impl Into<String>,
+        unit: &'static str,
+        mut samples: Vec<f64>,
+        goal: Option<MeasurementGoal>,
+    ) -> Self {
+        samples.sort_by(f64::total_cmp);
+        let at = |percent| percentile(&samples, percent);
+        let (p50, p99, max) = (at(50), at(99), at(100));
+        let met = goal.filter(|_| !samples.is_empty()).map(|goal| match goal {
+            MeasurementGoal::P99(bound) => p99 <= bound,
+            MeasurementGoal::Median(bound) => p50 <= bound,
+        });
+        Self { name: name.into(), n: samples.len(), p50, p99, max, unit, goal, met, samples, note: String::new() }
+    }
+
+    pub(crate) fn with_note(mut self, note: impl Into<String>) -> Self {
+        self.note = note.into();
+        self
+    }
+}
+
+/// The smallest sample that at least `percent` of the sorted samples do not exceed; NaN without samples.
+fn percentile(sorted: &[f64], percent: usize) -> f64 {
+    let rank = (sorted.len() * percent).div_ceil(100).max(1);
+    sorted.get(rank - 1).copied().unwrap_or(f64::NAN)
+}
+
+/// Renders the measurements as a Markdown table.
+pub(crate) fn render_table(measurements: &[Measurement]) -> String {
+    let head = ["figure", "n", "p50", "p99", "max", "unit", "goal", "note"].map(str::to_owned);
+    let mut rows = vec![head];
+    for measurement in measurements {
+        let goal = match measurement.goal {
+            Some(MeasurementGoal::P99(bound)) => format!("p99 ≤ {bound}"),
+            Some(MeasurementGoal::Median(bound)) => format!("p50 ≤ {bound}"),
+            None => String::new(),
+        };
+        let met = match measurement.met {
+            Some(true) => "met",
+            Some(false) => "MISSED",
+            None => "",
+        };
+        let note = [met, &measurement.note].iter().filter(|text| !text.is_empty()).copied().collect::<Vec<_>>();
+        rows.push([
+            measurement.name.clone(),
+            measurement.n.to_string(),
+            format_value(measurement.p50),
+            format_value(measurement.p99),
+            format_value(measurement.max),
+            measurement.unit.to_owned(),
+            goal,
+            note.join("; "),
+        ]);
+    }
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
+    let widths: [usize; 8] = std::array::from_fn(width);
+    let line = |row: &[String; 8]| {
+        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, w))| match column {
+            1..=4 => format!("{cell:>w$}"),
+            _ => format!("{cell:<w$}"),
+        });
+        format!("| {} |", cells.collect::<Vec<_>>().join(" | "))
+    };
+    let rule = widths.map(|w| "-".repeat(w + 2)).join("|");
+    let mut lines: Vec<String> = rows.iter().map(line).collect();
+    lines.insert(1, format!("|{rule}|"));
+    lines.join("\n")
+}
+
+/// Formats a value with at most four significant digits, the precision of the measurements.
+fn format_value(value: f64) -> String {
+    match value.abs() {
+        _ if value.is_nan() => "-".to_owned(),
+        size if size >= 1_000.0 => format!("{value:.0}"),
+        size if size >= 10.0 => format!("{value:.1}"),
+        size if size >= 1.0 => format!("{value:.2}"),
+        _ => format!("{value:.4}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_percentile_is_a_sample() {
+        let samples: Vec<f64> = (1..=200).map(f64::from).collect();
+        assert_eq!([50, 99, 100].map(|percent| percentile(&samples, percent)), [100.0, 198.0, 200.0]);
+        assert_eq!([50, 99].map(|percent| percentile(&[7.0], percent)), [7.0, 7.0]);
+        assert!(percentile(&[], 50).is_nan());
+    }
+
+    #[test]
+    fn goal_is_met_missed_or_undecided_without_samples() {
+        let met = |samples: &[f64], goal| Measurement::from_samples("x", "ms", samples.to_vec(), Some(goal)).met;
+        assert_eq!(met(&[1.0, 2.0], MeasurementGoal::P99(2.0)), Some(true));
+        assert_eq!(met(&[1.0, 3.0], MeasurementGoal::P99(2.0)), Some(false));
+        assert_eq!(met(&[1.0, 3.0], MeasurementGoal::Median(1.0)), Some(true));
+        assert_eq!(met(&[1.0], MeasurementGoal::Median(0.5)), Some(false));
+        assert_eq!(met(&[], MeasurementGoal::P99(2.0)), None);
+    }
+
+    #[test]
+    fn table_marks_missed_goals() {
+        let measurements = [
+            Measurement::from_samples("detect", "ms", vec![2.0, 1.0], Some(MeasurementGoal::P99(1.5)))
+                .with_note("etcd-member-down"),
+            Measurement::from_samples("size", "MB", vec![10.385], None),
+        ];
+        let text = render_table(&measurements);
+        assert!(text.contains("| p99 ≤ 1.5 | MISSED; etcd-member-down |"), "{text}");
+        let cells = |line: &str| line.matches('|').count();
+        assert!(text.lines().count() == 4 && text.lines().all(|line| cells(line) == 9), "{text}");
+    }
+}

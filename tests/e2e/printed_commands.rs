@@ -1,0 +1,96 @@
+//! Runs the rules' suggested read-only commands in a shell on a real cluster. `tests/commands.rs` checks all commands.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
+use defib_lab::LabNode;
+use defib_lab::layout::VIP;
+
+use crate::support::E2eContext;
+use crate::wire::{TIMEOUT, talos_client};
+
+/// On real Talos. Its containers have no time server, no scheduler and no watchdog.
+pub(crate) fn on_talos(stage: &E2eContext) {
+    let reads = [
+        " logs ",
+        " get ",
+        " containers ",
+        " dmesg",
+        " usage ",
+        " processes ",
+        " version",
+        " etcd status",
+        " etcd members",
+    ];
+    let is_read_only =
+        |line: &str| reads.iter().any(|fragment| line.contains(fragment)) || line.ends_with("service kubelet");
+    // Only an unconfigured node responds to `--insecure`.
+    run_commands(
+        stage,
+        |rule| rule.next_steps,
+        |line| is_read_only(line) && !line.contains("scheduler") && !line.contains("--insecure"),
+    );
+}
+
+/// As on kubeadm. Here etcd is no container, and there is neither a scheduler nor a container of kube-vip.
+pub(crate) fn without_talos(stage: &E2eContext) {
+    let reads = ["crictl logs", "crictl ps", "etcdctl member list", "etcdctl endpoint", "kubectl ", "nc "];
+    let absent = ["^etcd$", "scheduler", "kube-vip"];
+    let wanted = |line: &str| {
+        reads.iter().any(|fragment| line.starts_with(fragment)) && !absent.iter().any(|name| line.contains(name))
+    };
+    run_commands(stage, |rule| rule.non_talos_steps, wanted);
+}
+
+fn run_commands(
+    stage: &E2eContext,
+    steps: fn(&DiagnosisRule) -> &'static [&'static str],
+    wanted: impl Fn(&str) -> bool,
+) {
+    let (layout, node_addresses) = (stage.lab.layout(), LabNode::CONTROL_PLANES.map(|node| node.address().to_string()));
+    let (first_address, addresses, vip) = (Some(node_addresses[0].as_str()), node_addresses.join(","), VIP.to_string());
+    let vars = TemplateVars {
+        node: Some("cp1"),
+        address: first_address,
+        addresses: Some(&addresses),
+        ready: first_address,
+        holder: first_address,
+        vip: Some(&vip),
+        ..TemplateVars::default()
+    };
+    let containers =
+        stage.in_ops(async || talos_client(stage, LabNode::Cp1, "reader").containers(TIMEOUT).await.unwrap());
+    let container =
+        containers.iter().find(|container| container.name == "kube-apiserver" && container.running).unwrap();
+    let id = format!("-k {}:{}:{}", container.pod, container.name, &container.id[..12]);
+    let filled = |step: &&str| {
+        vars.render(step)
+            .replace("ADDRESS", &node_addresses[0])
+            .replace("OTHER", &node_addresses[1])
+            .replace("-k ID", &id)
+    };
+    let steps: Vec<String> = diagnosis::ALL_RULES.iter().flat_map(|rule| steps(rule)).map(filled).collect();
+    let lines: BTreeSet<&str> =
+        steps.iter().flat_map(|step| step.split('`').skip(1).step_by(2)).filter(|line| wanted(line)).collect();
+    assert!(lines.len() > 5, "{lines:?}");
+    let clients = defib_lab::provide_clients(&|_| {}).unwrap();
+    let dirs: Vec<_> = clients.iter().map(|client| client.path.with_file_name("").display().to_string()).collect();
+    for line in lines {
+        let mut shell = stage.lab.command_in_ops(Path::new("/bin/bash")).unwrap();
+        shell.args(["-o", "pipefail", "-c", line]);
+        shell.env("PATH", format!("{}:{}:/usr/bin:/bin", dirs.join(":"), layout.binary("").display()));
+        shell.envs([
+            ("TALOSCONFIG", layout.talosconfig()),
+            ("KUBECONFIG", layout.kubeconfig()),
+            ("HOME", layout.run_dir().to_owned()),
+        ]);
+        shell.env("CONTAINER_RUNTIME_ENDPOINT", format!("unix://{}", layout.containerd_socket(LabNode::Cp1).display()));
+        shell
+            .env("ETCDCTL_ENDPOINTS", format!("https://{}:2379", node_addresses[0]))
+            .env("ETCDCTL_CACERT", layout.certificate("etcd-ca"));
+        shell.env("ETCDCTL_CERT", layout.certificate("defib-etcd")).env("ETCDCTL_KEY", layout.key("defib-etcd"));
+        let output = shell.output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}

@@ -1,0 +1,366 @@
+//! Provides the lab's binaries: from the user's directories, from conda-forge, or built from their Go modules.
+//!
+//! etcd and Kubernetes are searched in `KUBEBUILDER_ASSETS`, then on the PATH. An unsupported version is rejected with
+//! a message. Next, Kubernetes and its clients come from conda-forge, if `micromamba` is on the PATH. Everything else
+//! is built with Go into the user's cache, in a directory named after a hash of the build's inputs. That directory
+//! appears only when it is complete. Old builds are not deleted.
+
+mod axe;
+mod conda;
+mod families;
+mod pypi;
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use ring::digest::{SHA256, digest};
+
+pub use self::axe::provide_axe;
+use self::families::{
+    BinaryGroup, BinarySpec, CLIENT_BINARIES, LAB_BINARIES, PROXMOX_BINARIES, SupportedVersions, TALOS_BINARIES,
+    VERIFIER_BINARIES,
+};
+use crate::node::image::to_hex;
+use crate::system::process::{ProcessError, find_in_path, is_executable, run};
+
+/// How often a running build reports progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a running build is polled.
+const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Why a binary could not be provided.
+#[derive(Debug, thiserror::Error)]
+pub enum ProvideBinaryError {
+    /// The binary is missing, and so is Go to build it.
+    #[error(
+        "cannot build {binaries}: `go` is missing (the programs of etcd and Kubernetes may also lie in KUBEBUILDER_ASSETS or on the PATH)"
+    )]
+    NoGo {
+        /// The names of the missing binaries.
+        binaries: String,
+    },
+    /// There is no cache directory.
+    #[error("neither XDG_CACHE_HOME nor HOME is set, so there is no folder for what is built")]
+    NoCache,
+    /// A file of the build could not be written.
+    #[error("cannot write {}", path.display())]
+    File {
+        /// The file or directory.
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    /// Go could not be run.
+    #[error("cannot run `go`")]
+    Run(#[source] std::io::Error),
+    /// The Go build failed.
+    #[error("building {target} failed; what go said is in {}", log.display())]
+    Build {
+        /// What was built.
+        target: String,
+        /// The file with Go's output.
+        log: PathBuf,
+    },
+    /// An installation lacks one of its binaries.
+    #[error("{} is missing: delete its folder in the cache, and try again", .0.display())]
+    Missing(PathBuf),
+    /// micromamba did not install a package.
+    #[error("cannot install from conda-forge: {0}")]
+    Conda(ProcessError),
+    /// axe-core, the script that checks pages, could not be fetched.
+    #[error("cannot fetch axe-core from the npm registry: {0}")]
+    Axe(String),
+    /// The clients written in Python could not be fetched.
+    #[error("cannot fetch proxmoxer and prometheus-pve-exporter from PyPI: {0}")]
+    Pypi(String),
+}
+
+/// A binary that is available to the lab.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ProvidedBinary {
+    pub name: String,
+    /// The version, without a leading `v`.
+    pub version: String,
+    pub path: PathBuf,
+    /// Where the binary was found: `KUBEBUILDER_ASSETS`, `PATH`, `conda-forge`, `cache`, or `built`.
+    #[serde(rename = "from")]
+    pub source: String,
+}
+
+/// Finds every binary that a lab runs, and builds the missing ones. Reports findings and build progress to `report`.
+pub fn provide(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    provide_families(&LAB_BINARIES, report)
+}
+
+/// Provides the reference clients that only tests use to check the lab: the real `talosctl`.
+pub fn provide_reference_clients(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    provide_families(&VERIFIER_BINARIES, report)
+}
+
+/// Provides `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`.
+pub fn provide_clients(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    provide_families(&CLIENT_BINARIES, report)
+}
+
+/// Provides the binaries of real Talos nodes. The directory of `machined` also holds Talos's configuration files.
+/// `machined` is not executable, because outside its container it reboots the machine.
+pub fn provide_talos(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    provide_families(&TALOS_BINARIES, report)
+}
+
+/// Provides the Proxmox VE clients that check the lab's simulation: first `lab-proxmox`, which uses go-proxmox, then
+/// the directory of the Python clients.
+pub fn provide_proxmox_clients(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    let mut clients = provide_families(&PROXMOX_BINARIES, report)?;
+    clients.push(pypi::provide(report)?);
+    Ok(clients)
+}
+
+fn provide_families(
+    families: &[BinaryGroup],
+    report: &dyn Fn(&str),
+) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    let mut binaries = Vec::new();
+    for family in families {
+        let mut installed = None;
+        for spec in family.binaries {
+            let binary = match family.find_existing(spec, report) {
+                Some(binary) => binary,
+                None => {
+                    let installation = match &installed {
+                        Some(installation) => installation,
+                        None => installed.insert(family.install(report)?),
+                    };
+                    ProvidedBinary {
+                        name: spec.name.to_owned(),
+                        version: installation.version.to_owned(),
+                        path: installation.directory.join(spec.name),
+                        source: installation.source.to_owned(),
+                    }
+                }
+            };
+            // Otherwise a test could find a binary with the same name on the PATH, and use that instead.
+            if !binary.path.is_file() {
+                return Err(ProvideBinaryError::Missing(binary.path));
+            }
+            report(&format!("{} {} from {} ({})", binary.name, binary.version, binary.source, binary.path.display()));
+            binaries.push(binary);
+        }
+    }
+    Ok(binaries)
+}
+
+/// The binaries of one family in the cache.
+struct FamilyInstallation {
+    directory: PathBuf,
+    version: &'static str,
+    /// See [`ProvidedBinary::source`].
+    source: &'static str,
+}
+
+impl BinaryGroup {
+    /// Installs the binaries from conda-forge if possible. Otherwise builds them with Go.
+    fn install(&self, report: &dyn Fn(&str)) -> Result<FamilyInstallation, ProvideBinaryError> {
+        if let Some(environment) = &self.conda {
+            match environment.provide(report) {
+                Ok(Some(directory)) => {
+                    return Ok(FamilyInstallation { directory, version: environment.version, source: "conda-forge" });
+                }
+                Ok(None) => {}
+                Err(error) => report(&format!("{error}; using Go instead")),
+            }
+        }
+        let (directory, source) = self.build_cached(report)?;
+        Ok(FamilyInstallation { directory, version: self.version, source })
+    }
+
+    fn find_existing(&self, spec: &BinarySpec, report: &dyn Fn(&str)) -> Option<ProvidedBinary> {
+        let external = self.preinstalled.as_ref()?;
+        let assets = std::env::var_os("KUBEBUILDER_ASSETS").map(|directory| PathBuf::from(directory).join(spec.name));
+        let candidates =
+            [(assets.filter(|file| is_executable(file)), "KUBEBUILDER_ASSETS"), (find_in_path(spec.name), "PATH")];
+        for (path, source) in candidates {
+            let Some(path) = path else { continue };
+            match self.check_version(external, &path) {
+                Ok(version) => {
+                    return Some(ProvidedBinary {
+                        name: spec.name.to_owned(),
+                        version,
+                        path,
+                        source: source.to_owned(),
+                    });
+                }
+                Err(reason) => report(&format!("{} from {source} is not used: {reason}", spec.name)),
+            }
+        }
+        None
+    }
+
+    /// Returns the binary's version, or why the lab does not accept it.
+    fn check_version(&self, external: &SupportedVersions, path: &Path) -> Result<String, String> {
+        let output = Command::new(path).arg("--version").stdin(Stdio::null()).output();
+        let output = output.map_err(|e| format!("it does not run: {e}"))?;
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let Some((version, major, minor)) = find_version(&text) else {
+            return Err("it does not say its version".to_owned());
+        };
+        if !(external.accepts)(major, minor) {
+            return Err(format!("it is {} {version}, and the lab is written for {}", self.name, external.description));
+        }
+        Ok(version)
+    }
+
+    /// Builds the binaries unless they are cached. Returns their directory, and `cache` or `built`.
+    fn build_cached(&self, report: &dyn Fn(&str)) -> Result<(PathBuf, &'static str), ProvideBinaryError> {
+        let files = [("go.mod", self.go_mod), ("go.sum", self.go_sum)].into_iter().chain(self.sources.iter().copied());
+        let mut input = Vec::new();
+        let tags = (!self.tags.is_empty()).then_some(self.tags);
+        let packages = self.binaries.iter().map(|spec| spec.package);
+        for part in files.clone().map(|(_, text)| text).chain([self.ldflags]).chain(tags).chain(packages) {
+            input.extend(part.as_bytes());
+            input.push(0);
+        }
+        let hash = to_hex(&digest(&SHA256, &input).as_ref()[..8]);
+        let cache = cache_dir()?;
+        let directory = cache.join(&hash);
+        let is_built = |spec: &BinarySpec| {
+            let file = directory.join(spec.name);
+            if spec.runnable { is_executable(&file) } else { file.is_file() }
+        };
+        if self.binaries.iter().all(is_built) {
+            return Ok((directory, "cache"));
+        }
+        let go = find_in_path("go").ok_or_else(|| {
+            let names: Vec<&str> = self.binaries.iter().map(|spec| spec.name).collect();
+            ProvideBinaryError::NoGo { binaries: names.join(", ") }
+        })?;
+        remove_abandoned(&cache, &hash);
+        let work_dir = cache.join(format!("{hash}.building-{}", std::process::id()));
+        let file_error = |path: &Path| {
+            let path = path.to_owned();
+            move |source| ProvideBinaryError::File { path, source }
+        };
+        let output_dir = work_dir.join("programs");
+        std::fs::create_dir_all(&output_dir).map_err(file_error(&output_dir))?;
+        for (name, text) in files {
+            std::fs::write(work_dir.join(name), text).map_err(file_error(&work_dir.join(name)))?;
+        }
+        for spec in self.binaries {
+            self.build(&go, spec, &work_dir, report)?;
+            if !spec.runnable {
+                let built = output_dir.join(spec.name);
+                std::fs::set_permissions(&built, std::fs::Permissions::from_mode(0o600)).map_err(file_error(&built))?;
+            }
+        }
+        for (module, relative_path, name) in self.files {
+            let found =
+                Command::new(&go).current_dir(&work_dir).args(["list", "-m", "-f", "{{.Dir}}", module]).output();
+            let found = String::from_utf8_lossy(&found.map_err(ProvideBinaryError::Run)?.stdout).trim().to_owned();
+            let path = Path::new(&found).join(relative_path);
+            std::fs::copy(&path, output_dir.join(name)).map_err(file_error(&path))?;
+        }
+        match std::fs::rename(&output_dir, &directory) {
+            // Another process built the same binaries concurrently.
+            Err(_) if directory.is_dir() => {}
+            renamed => renamed.map_err(file_error(&directory))?,
+        }
+        std::fs::remove_dir_all(&work_dir).map_err(file_error(&work_dir))?;
+        Ok((directory, "built"))
+    }
+
+    fn build(
+        &self,
+        go: &Path,
+        spec: &BinarySpec,
+        work_dir: &Path,
+        report: &dyn Fn(&str),
+    ) -> Result<(), ProvideBinaryError> {
+        let log = work_dir.join(format!("{}.log", spec.name));
+        let file_error = |source| ProvideBinaryError::File { path: log.clone(), source };
+        let output = std::fs::File::create(&log).map_err(file_error)?;
+        let errors = output.try_clone().map_err(file_error)?;
+        let target = format!("{} of {} {}", spec.name, self.name, self.version);
+        report(&format!(
+            "building {target} from its Go module, once; about {1} for all of {0}",
+            self.name, self.build_time
+        ));
+        let started_at = Instant::now();
+        let mut child = Command::new(go)
+            .current_dir(work_dir)
+            .env("CGO_ENABLED", "0")
+            // The compiler is faster if it collects garbage less often, and writes no debug information.
+            .env("GOGC", "400")
+            .args(["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"])
+            .args(["-tags", self.tags, "-ldflags", self.ldflags, "-o"])
+            .arg(work_dir.join("programs").join(spec.name))
+            .arg(spec.package)
+            .stdin(Stdio::null())
+            .stdout(output)
+            .stderr(errors)
+            .spawn()
+            .map_err(ProvideBinaryError::Run)?;
+        let mut reported_at = started_at;
+        loop {
+            if let Some(status) = child.try_wait().map_err(ProvideBinaryError::Run)? {
+                return if status.success() { Ok(()) } else { Err(ProvideBinaryError::Build { target, log }) };
+            }
+            if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                reported_at = Instant::now();
+                report(&format!("building {target}: {} s so far", started_at.elapsed().as_secs()));
+            }
+            std::thread::sleep(BUILD_POLL_INTERVAL);
+        }
+    }
+}
+
+/// Removes the directories of killed builds, recognized by a process ID in their name that no longer exists. Ignores
+/// errors, because a leftover only takes up space.
+fn remove_abandoned(cache: &Path, hash: &str) {
+    for entry in std::fs::read_dir(cache).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let builder = name.strip_prefix(hash).and_then(|rest| rest.strip_prefix(".building-"));
+        if builder.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+    }
+}
+
+fn cache_dir() -> Result<PathBuf, ProvideBinaryError> {
+    let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = absolute("XDG_CACHE_HOME").or_else(|| absolute("HOME").map(|home| home.join(".cache")));
+    cache.map(|cache| cache.join("defib-lab")).ok_or(ProvideBinaryError::NoCache)
+}
+
+/// Returns the version that a binary reports for `--version`, without a leading `v`.
+pub(crate) fn reported_version(binary: &Path) -> Result<String, ProcessError> {
+    let name = binary.to_string_lossy();
+    let output = run(&name, &["--version"])?;
+    let version = find_version(&output).map(|(version, _, _)| version);
+    version.ok_or_else(|| ProcessError::Failed { command_line: format!("{name} --version"), stderr: output })
+}
+
+/// Finds the first `N.N.N` in a text. Returns it with its major and minor numbers.
+fn find_version(text: &str) -> Option<(String, u32, u32)> {
+    let tokens = text.split(|c: char| c.is_whitespace() || c == ',');
+    tokens.map(|token| token.trim_start_matches('v')).find_map(|token| {
+        let mut numbers = token.split('.');
+        let major = numbers.next()?.parse().ok()?;
+        let minor = numbers.next()?.parse().ok()?;
+        numbers.next().filter(|patch| patch.starts_with(|c: char| c.is_ascii_digit()))?;
+        Some((token.to_owned(), major, minor))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_version_output() {
+        let etcd = find_version("etcd Version: 3.6.16\nGit SHA: 1\nGo Version: go1.25.1\n");
+        assert_eq!(etcd, Some(("3.6.16".to_owned(), 3, 6)));
+        assert_eq!(find_version("Kubernetes v1.34.4\n"), Some(("1.34.4".to_owned(), 1, 34)));
+        assert_eq!(find_version("no version here, 1.2"), None);
+    }
+}

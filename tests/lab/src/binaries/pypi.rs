@@ -1,0 +1,86 @@
+//! Provides third-party Python clients for Proxmox VE: proxmoxer and prometheus-pve-exporter.
+//!
+//! They are installed from PyPI with pip into a private cache directory, one per Python version, which is created
+//! atomically. Versions and hashes are pinned.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use ring::digest::{SHA256, digest};
+
+use super::{ProvideBinaryError, ProvidedBinary, cache_dir, to_hex};
+use crate::system::process::find_in_path;
+
+const REQUIREMENTS: &str = include_str!("../../programs/pypi/requirements.txt");
+/// The package whose version is reported.
+const MAIN_PACKAGE: &str = "prometheus-pve-exporter";
+
+/// Returns the directory for `PYTHONPATH`, and fetches the packages if necessary.
+pub(super) fn provide(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBinaryError> {
+    let python = find_in_path("python3").ok_or_else(|| ProvideBinaryError::Pypi("`python3` is missing".to_owned()))?;
+    let run = |arguments: &[&OsStr]| -> Result<String, ProvideBinaryError> {
+        let output = Command::new(&python).args(arguments).stdin(Stdio::null()).output();
+        let output = output.map_err(|error| ProvideBinaryError::Pypi(error.to_string()))?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+        }
+        Err(ProvideBinaryError::Pypi(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+    };
+    let cache_tag = run(&["-c", "import sys; print(sys.implementation.cache_tag)"].map(OsStr::new))?;
+    let hash = to_hex(&digest(&SHA256, REQUIREMENTS.as_bytes()).as_ref()[..8]);
+    let dir = cache_dir()?.join(format!("{cache_tag}-{hash}"));
+    let is_cached = dir.is_dir();
+    if !is_cached {
+        log(&format!("fetching {MAIN_PACKAGE} {} and proxmoxer from PyPI", pinned_version()));
+        let work_dir = dir.with_extension(format!("fetching-{}", std::process::id()));
+        let fetched = fetch(&work_dir, &dir, &run);
+        // Remove the leftovers of a failed fetch.
+        let _ = std::fs::remove_dir_all(&work_dir);
+        fetched?;
+    }
+    let origin = if is_cached { "cache" } else { "PyPI" };
+    log(&format!("{MAIN_PACKAGE} {} from {origin} ({})", pinned_version(), dir.display()));
+    Ok(ProvidedBinary {
+        name: MAIN_PACKAGE.to_owned(),
+        version: pinned_version().to_owned(),
+        path: dir,
+        source: origin.to_owned(),
+    })
+}
+
+fn fetch(
+    work_dir: &Path,
+    dir: &Path,
+    run: &dyn Fn(&[&OsStr]) -> Result<String, ProvideBinaryError>,
+) -> Result<(), ProvideBinaryError> {
+    let file_error = |path: PathBuf| move |source| ProvideBinaryError::File { path, source };
+    std::fs::create_dir_all(work_dir).map_err(file_error(work_dir.to_owned()))?;
+    let (requirements, target) = (work_dir.join("requirements.txt"), work_dir.join("made"));
+    std::fs::write(&requirements, REQUIREMENTS).map_err(file_error(requirements.clone()))?;
+    let options = ["-m", "pip", "install", "--quiet", "--no-deps", "--only-binary=:all:", "--require-hashes"];
+    let mut args: Vec<&OsStr> = options.map(OsStr::new).to_vec();
+    args.extend([OsStr::new("--target"), target.as_os_str(), OsStr::new("--requirement"), requirements.as_os_str()]);
+    run(&args)?;
+    match std::fs::rename(&target, dir) {
+        // Another process fetched the same packages concurrently.
+        Err(_) if dir.is_dir() => Ok(()),
+        renamed => renamed.map_err(file_error(dir.to_owned())),
+    }
+}
+
+fn pinned_version() -> &'static str {
+    let line = REQUIREMENTS.lines().find_map(|line| line.strip_prefix(MAIN_PACKAGE)?.strip_prefix("=="));
+    line.and_then(|rest| rest.split_whitespace().next()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_the_pinned_one() {
+        assert_eq!(pinned_version(), "3.10.2");
+        assert!(REQUIREMENTS.contains("\nproxmoxer==2.2.0 "));
+    }
+}

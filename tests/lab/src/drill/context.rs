@@ -1,0 +1,331 @@
+//! The environment of a drill: the lab, the lab's own probes, and defib if it takes part.
+//!
+//! Every lab operation of a drill goes through here, so that a drill's own file reads as its scenario. Dropping the
+//! context stops the probes and defib. Does not remove faults; the caller does that, even if the drill fails.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use nix::sys::signal::Signal;
+
+use super::DrillError;
+use super::client::FallbackClient;
+use super::clock::UnixMs;
+use super::defib::{self, DefibProcess, DefibProcessError};
+use super::probe::ReadyzProbes;
+use super::timeline::{DrillTimeline, TimelineSource};
+use super::verdict::MutatingCall;
+use crate::fault::{FaultError, LabFault};
+use crate::files;
+use crate::https::{LabHttpsClient, LabHttpsError};
+use crate::layout::{API_FALLBACK_ADDRESS, API_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP};
+use crate::proxmox::{HypervisorFault, InventoryFile};
+use crate::system::namespace;
+use crate::{Lab, LabError, LabUpOptions};
+
+/// The VIP's name among the probes' targets; the others have their node's.
+pub(super) const VIP_TARGET: &str = "vip";
+/// Where defib listens on the ops host in the lab's configurations.
+const DEFIB_LISTEN_ADDR: ([u8; 4], u16) = ([127, 0, 0, 1], 9870);
+
+/// The log of the drill's defib.
+pub(super) fn defib_log(layout: &LabLayout) -> PathBuf {
+    layout.run_dir().join("drill-defib.log")
+}
+
+/// Attaches to the running lab, or starts one for this drill. The flag is true if it was started.
+pub(super) fn attach_or_start_lab(timeline: &DrillTimeline) -> Result<(Lab, bool), DrillError> {
+    match Lab::attach() {
+        Err(LabError::NotUp) => {}
+        attached => {
+            let lab = attached?;
+            if !lab.faults()?.is_empty() {
+                timeline.log(TimelineSource::Lab, "mends what is broken in the lab that is up");
+                lab.heal()?;
+            }
+            return Ok((lab, false));
+        }
+    }
+    timeline.log(TimelineSource::Lab, "starts a lab");
+    Ok((Lab::up(&LabUpOptions { progress: print_progress, ..LabUpOptions::default() })?, true))
+}
+
+/// Starts a dedicated lab for a drill that needs special options.
+pub(super) fn start_dedicated_lab(
+    drill: &'static str,
+    configure: fn(LabUpOptions) -> LabUpOptions,
+    timeline: &DrillTimeline,
+) -> Result<Lab, DrillError> {
+    timeline.log(TimelineSource::Lab, "raises a lab; this takes about a minute");
+    match Lab::up(&configure(LabUpOptions { progress: print_progress, ..LabUpOptions::default() })) {
+        Err(LabError::AlreadyUp) => Err(DrillError::NeedsOwnLab(drill)),
+        started => Ok(started?),
+    }
+}
+
+/// The lab's own client, with an administrator's certificate.
+fn admin_client(layout: &LabLayout) -> Result<LabHttpsClient, LabHttpsError> {
+    LabHttpsClient::new(&layout.certificate("kubernetes-ca"), &layout.certificate("admin"), &layout.key("admin"))
+}
+
+pub(super) fn remove_if_exists(path: &Path) -> std::io::Result<()> {
+    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    removed.or_else(|e| if e.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
+}
+
+/// Prints the lab's startup progress, which is not part of the timeline.
+fn print_progress(line: &str) {
+    // If stderr is closed, there is nowhere to report the error.
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
+
+/// The state of a VM that drills check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct VmSnapshot {
+    /// The VM's CPU share, if one is configured.
+    pub(super) cpu_share: Option<u64>,
+    /// How often it was started or reset.
+    pub(super) boots: u64,
+}
+
+/// The lab during a drill.
+pub(super) struct DrillContext<'a> {
+    pub(super) lab: &'a Lab,
+    binary: Option<PathBuf>,
+    defib: Option<DefibProcess>,
+    /// The lab's file layout.
+    pub(super) layout: LabLayout,
+    /// The lab's own probes.
+    pub(super) probes: ReadyzProbes,
+    /// The shared timeline.
+    pub(super) timeline: Arc<DrillTimeline>,
+}
+
+impl<'a> DrillContext<'a> {
+    /// Starts the lab's probes. `binary` is the defib binary, if defib takes part.
+    pub(super) fn new(lab: &'a Lab, binary: Option<PathBuf>, timeline: Arc<DrillTimeline>) -> Result<Self, DrillError> {
+        let layout = lab.layout().clone();
+        // Limits are stored in the journal: one drill must not use up the next one's, or be mistaken for it.
+        let journal_dir = layout.drill_journal();
+        for path in [journal_dir.with_extension("mark"), journal_dir, defib_log(&layout)] {
+            remove_if_exists(&path).map_err(|source| DrillError::Cleanup { path, source })?;
+        }
+        files::write_user_files(&layout).map_err(LabError::from)?;
+        let client = admin_client(&layout)?;
+        let mut targets: Vec<_> =
+            LabNode::CONTROL_PLANES.iter().map(|node| (node.name().to_owned(), node.api_address())).collect();
+        targets.push((VIP_TARGET.to_owned(), (VIP, API_PORT).into()));
+        let ops = layout.namespace(LabNamespace::Ops);
+        let enter = move || namespace::enter(&ops).map_err(Into::into);
+        let probes = ReadyzProbes::start(targets, client, Arc::clone(&timeline), enter)?;
+        Ok(Self { lab, binary, defib: None, layout, probes, timeline })
+    }
+
+    /// Configures defib to probe the Proxmox hypervisor, and allows these playbooks on it.
+    pub(super) fn allow_hypervisor_playbooks(&self, playbooks: &[&str]) -> Result<(), DrillError> {
+        Ok(files::write_hypervisor_config(&self.layout, playbooks).map_err(LabError::from)?)
+    }
+
+    /// Starts or stops the noisy neighbours, which take all the CPU time they can get on the nodes' host.
+    pub(super) fn set_noisy_neighbours(&self, enabled: bool) -> Result<(), DrillError> {
+        let fault = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
+        Ok(if enabled { self.lab.inject_fault(fault) } else { self.lab.remove_fault(fault) }?)
+    }
+
+    /// Returns the current state of the hypervisor's VMs, by ID.
+    pub(super) fn vm_states(&self) -> Result<BTreeMap<u64, VmSnapshot>, DrillError> {
+        let inventory = InventoryFile::new(self.layout.proxmox_state()).read()?;
+        let guest =
+            |guest: &crate::proxmox::ProxmoxGuest| VmSnapshot { cpu_share: guest.cpu_units(), boots: guest.boots };
+        Ok(inventory.guests.iter().map(|(id, vm)| (*id, guest(vm))).collect())
+    }
+
+    /// Starts a client on the ops host that connects through defib's API fallback.
+    pub(super) fn start_fallback_client(&self) -> Result<FallbackClient, DrillError> {
+        let ops = self.layout.namespace(LabNamespace::Ops);
+        let enter = move || namespace::enter(&ops).map_err(Into::into);
+        Ok(FallbackClient::start(
+            API_FALLBACK_ADDRESS.into(),
+            admin_client(&self.layout)?,
+            Arc::clone(&self.timeline),
+            enter,
+        )?)
+    }
+
+    /// Takes the VIP away from every node, and keeps it away.
+    pub(super) fn lose_vip(&self) -> Result<(), DrillError> {
+        Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.inject_fault(LabFault::LoseVip(node)))?)
+    }
+
+    /// Resumes the VIP agents.
+    pub(super) fn restore_vip(&self) -> Result<(), DrillError> {
+        Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.remove_fault(LabFault::LoseVip(node)))?)
+    }
+
+    /// Returns the maximum restart back-off of the lab's kubelets; `None` for the Kubernetes default.
+    pub(super) fn back_off_cap_s(&self) -> Option<u64> {
+        self.lab.metadata()?.back_off_cap_s
+    }
+
+    /// Whether defib takes part.
+    pub(super) fn with_defib(&self) -> bool {
+        self.binary.is_some()
+    }
+
+    /// Starts defib on the ops host, in mode act, if it takes part.
+    pub(super) fn start_defib(&mut self) -> Result<(), DrillError> {
+        let Some(binary) = &self.binary else { return Ok(()) };
+        let mut command = self.lab.command_in_ops(binary)?;
+        command.args(["run", "--config"]).arg(self.layout.drill_config());
+        let log = defib_log(&self.layout);
+        self.defib = Some(DefibProcess::start(command, &log, Arc::clone(&self.timeline))?);
+        Ok(())
+    }
+
+    /// Makes the drill's defib reload its configuration.
+    pub(super) fn reload_defib(&self) {
+        if let Some(defib) = &self.defib {
+            defib.signal(Signal::SIGHUP);
+        }
+    }
+
+    /// Starts defib on the ops host with this configuration.
+    pub(super) fn spawn_defib(
+        &self,
+        config: &Path,
+        arguments: &[&str],
+        log: &Path,
+    ) -> Result<DefibProcess, DrillError> {
+        let binary = self.binary.as_deref().unwrap_or(Path::new("defib"));
+        let mut command = self.lab.command_in_ops(binary)?;
+        command.arg("--config").arg(config).args(arguments);
+        Ok(DefibProcess::start(command, log, Arc::clone(&self.timeline))?)
+    }
+
+    /// Returns an error if defib has exited unexpectedly.
+    pub(super) fn check_defib(&mut self) -> Result<(), DrillError> {
+        self.defib.as_mut().map_or(Ok(()), |defib| defib.check_running().map_err(Into::into))
+    }
+
+    /// Stops defib, if it runs.
+    pub(super) fn stop_defib(&mut self) {
+        if self.defib.take().is_some_and(|defib| !defib.stop()) {
+            self.timeline.log(TimelineSource::Lab, "defib did not end well after SIGTERM");
+        }
+    }
+
+    /// Returns whether the drill's defib reports ready on the ops host.
+    pub(super) fn defib_is_ready(&self) -> bool {
+        namespace::run_inside(&self.layout.namespace(LabNamespace::Ops), || defib::is_ready(DEFIB_LISTEN_ADDR.into()))
+            .unwrap_or(false)
+    }
+
+    /// Returns the output of `defib status --output json` on the ops host; null if that is not JSON.
+    pub(super) fn defib_status(&self) -> Result<serde_json::Value, DrillError> {
+        let binary = self.binary.as_deref().unwrap_or(Path::new("defib"));
+        let mut command = self.lab.command_in_ops(binary)?;
+        command.args(["status", "--output", "json", "--config"]).arg(self.layout.drill_config());
+        let output =
+            command.output().map_err(|source| DefibProcessError::Start { binary: binary.to_owned(), source })?;
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+    }
+
+    /// The database of the drill's journal.
+    pub(super) fn journal_path(&self) -> PathBuf {
+        self.layout.drill_journal().join("journal.sqlite")
+    }
+
+    /// Stops a whole machine, its network too.
+    pub(super) fn freeze(&self, node: LabNode) -> Result<(), DrillError> {
+        Ok(self.lab.inject_fault(LabFault::Freeze(node))?)
+    }
+
+    /// Suspends every process of a machine. Its kernel still accepts connections, and its hypervisor sees it as idle.
+    pub(super) fn hang(&self, node: LabNode) -> Result<(), DrillError> {
+        // The kernel would go on answering for the VIP, too, which no frozen machine does.
+        self.lab.inject_fault(LabFault::LoseVip(node))?;
+        Ok(self.lab.inject_fault(LabFault::Hang(node, None))?)
+    }
+
+    /// Suspends a node's etcd.
+    pub(super) fn hang_etcd(&self, node: LabNode) -> Result<(), DrillError> {
+        Ok(self.lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?)
+    }
+
+    /// Resumes a node's etcd.
+    pub(super) fn thaw_etcd(&self, node: LabNode) -> Result<(), DrillError> {
+        Ok(self.lab.remove_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?)
+    }
+
+    /// Sends a node's kubelet a signal, if it runs.
+    pub(super) fn signal_kubelet(&self, node: LabNode, signal: Signal) -> Result<(), DrillError> {
+        match self.lab.signal(node, LabComponent::Kubelet, signal) {
+            Err(LabError::Fault(FaultError::NotRunning { .. })) => Ok(()),
+            sent => Ok(sent?),
+        }
+    }
+
+    /// Whether a node's kubelet runs.
+    pub(super) fn kubelet_runs(&self, node: LabNode) -> bool {
+        self.lab.is_running(node, LabComponent::Kubelet)
+    }
+
+    /// Kills every connection from the ops host to Talos, like a firewall that loses its state table, and then takes
+    /// the network down. Otherwise a waiting caller would still get its response afterwards.
+    pub(super) fn cut_talos_connections(&self) -> Result<(), DrillError> {
+        let mut command = self.lab.command_in_ops(Path::new("ss"))?;
+        command.args(["--kill", "dport", "=", &TALOS_PORT.to_string()]).stdout(std::process::Stdio::null());
+        command.stderr(std::process::Stdio::null());
+        let status = command.status().map_err(|source| LabError::File { path: "ss".into(), source })?;
+        if !status.success() {
+            self.timeline.log(TimelineSource::Lab, "the kernel ends no connection by order: the call may only be late");
+        }
+        self.set_ops_isolated(true)
+    }
+
+    /// Drops the next service restart request for this node before it reaches Talos.
+    pub(super) fn drop_next_restart(&self, node: LabNode) -> Result<(), DrillError> {
+        let path = self.layout.lose_restart_marker(node);
+        Ok(std::fs::write(&path, "").map_err(|source| LabError::File { path, source })?)
+    }
+
+    /// Returns whether that restart request was sent and dropped.
+    pub(super) fn was_restart_dropped(&self, node: LabNode) -> bool {
+        !self.layout.lose_restart_marker(node).exists()
+    }
+
+    /// Disconnects or reconnects the ops host's network.
+    pub(super) fn set_ops_isolated(&self, isolated: bool) -> Result<(), DrillError> {
+        Ok(if isolated {
+            self.lab.inject_fault(LabFault::IsolateOps)
+        } else {
+            self.lab.remove_fault(LabFault::IsolateOps)
+        }?)
+    }
+
+    /// Kills a node's API server if one runs. Returns whether one did.
+    pub(super) fn kill_api_server(&self, node: LabNode) -> Result<bool, DrillError> {
+        match self.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver)) {
+            Err(LabError::Fault(FaultError::NotRunning { .. })) => Ok(false),
+            result => Ok(result.map(|()| true)?),
+        }
+    }
+
+    /// Returns the mutating calls, including failed ones, on any node since `since`, in chronological order.
+    pub(super) fn mutating_calls(&self, since: UnixMs) -> Result<Vec<MutatingCall>, DrillError> {
+        let mut calls = Vec::new();
+        for node in self.layout.nodes() {
+            let recent = self.lab.call_log(node)?.into_iter().filter(|call| call.mutating && call.at_ms >= since);
+            calls.extend(recent.map(|call| MutatingCall {
+                at: call.at_ms,
+                node: call.node,
+                rpc: call.rpc,
+                argument: call.argument,
+            }));
+        }
+        calls.sort_by_key(|call| call.at);
+        Ok(calls)
+    }
+}

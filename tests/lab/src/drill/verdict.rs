@@ -1,0 +1,339 @@
+//! Evaluates a drill: what happened, and whether it should have.
+//!
+//! Pure: evidence in, verdict out. Actions come from the call logs of the simulated machineds, never from defib; the
+//! journal only has to agree with them. Availability is what the lab's own probes observed. Does not gather the
+//! evidence.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::clock::UnixMs;
+use super::incident_b::MemoryVerdict;
+use super::journal::{DrillChange, DrillJournal, DrillRecord};
+
+/// The finding that identifies the drill's incident.
+pub(super) const SUBJECT_FINDING: &str = "vip-lost";
+/// The maximum number of distinct blockers in a verdict; a drill has about ten.
+const MAX_BLOCKERS: usize = 100;
+
+/// A mutating call, from any caller, that a machined or the hypervisor served.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct MutatingCall {
+    pub(super) at: UnixMs,
+    pub(super) node: String,
+    /// Such as `ServiceRestart`.
+    pub(super) rpc: String,
+    /// Such as `kubelet`.
+    pub(super) argument: String,
+}
+
+impl MutatingCall {
+    /// Creates a call for a hypervisor action on a VM; `action` is named as in defib's journal.
+    pub(super) fn on_hypervisor(at: UnixMs, node: &str, action: &str) -> Self {
+        Self { at, node: node.to_owned(), rpc: action.to_owned(), argument: String::new() }
+    }
+
+    /// Returns the call's name as defib's journal writes it.
+    fn action(&self) -> String {
+        let verb = match self.rpc.as_str() {
+            "ServiceRestart" => "restart-service",
+            "ServiceStart" => "start-service",
+            "ServiceStop" => "stop-service",
+            rpc => rpc,
+        };
+        format!("{verb} {}", self.argument).trim_end().to_owned()
+    }
+}
+
+/// An action that a drill expects exactly once.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ExpectedAction {
+    /// The action as the journal names it.
+    pub(super) action: &'static str,
+    /// The action must run on one of these nodes.
+    pub(super) nodes: &'static [&'static str],
+    /// Whether this action ends the contention. All other actions may only follow that.
+    pub(super) relieves: bool,
+}
+
+impl ExpectedAction {
+    fn matches(&self, call: &MutatingCall) -> bool {
+        call.action() == self.action && self.nodes.contains(&call.node.as_str())
+    }
+}
+
+/// The input of an evaluation.
+#[derive(Clone, Debug)]
+pub(super) struct DrillEvidence {
+    /// The drill's name.
+    pub(super) drill: &'static str,
+    /// Exactly what defib should do. `None` if defib did not run, and no action is allowed.
+    pub(super) expected: Option<&'static [ExpectedAction]>,
+    /// Without defib, an API server must take at least this long to be ready; otherwise the drill proves nothing.
+    pub(super) min_unassisted_ms: u64,
+    /// When the first fault was injected.
+    pub(super) first_fault: UnixMs,
+    /// When the contention ended.
+    pub(super) relieved_at: UnixMs,
+    /// When an API server first was ready after that, if it was.
+    pub(super) api_ready_at: Option<UnixMs>,
+    /// When the VIP served again, if it did within the deadline.
+    pub(super) restored_at: Option<UnixMs>,
+    /// The mutating calls since defib started, in chronological order.
+    pub(super) calls: Vec<MutatingCall>,
+    /// defib's journal; empty if defib did not run.
+    pub(super) journal: DrillJournal,
+}
+
+/// The verdict; its fields are the drill's JSON. Times in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrillVerdict {
+    /// The drill's name.
+    pub drill: String,
+    /// Service was restored as the drill expects.
+    pub ok: bool,
+    /// The root cause of the incident that contained `vip-lost`, for most of the time from the end of the contention
+    /// until service was restored: findings take a moment to close, and a repair removes causes. If defib relieved a
+    /// starved host before the VIP was lost, the root cause during the starvation.
+    pub root: Option<String>,
+    /// From the first fault to the first finding raised.
+    pub detected_ms: Option<u64>,
+    /// From the end of the contention to the first mutating call; negative if that was too early.
+    pub acted_ms: Option<i64>,
+    /// From the end of the contention to the first API server ready.
+    pub api_ready_ms: Option<u64>,
+    /// From the end of the contention to the start of the VIP's sustained successful responses.
+    pub restored_ms: Option<u64>,
+    /// From the end of the contention to the earliest end of a kubelet's back-off. Without a repair, no API server
+    /// starts before then. Only the drill `back-off` has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub back_off_left_ms: Option<u64>,
+    /// What was done, from the call logs.
+    pub actions: Vec<PerformedAction>,
+    /// The distinct blockers, in the order in which they were raised.
+    #[serde(rename = "holds")]
+    pub blockers: Vec<BlockerSummary>,
+    /// What a client of the API fallback observed, if the drill has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<FallbackVerdict>,
+    /// Kills, flapping and advice, where the drill is about memory. Its contention ends when the memory is raised.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<MemoryVerdict>,
+    /// The violated expectations, as sentences.
+    pub violations: Vec<String>,
+}
+
+/// The statistics of the lab's own client, which connects through defib's API fallback. Times in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FallbackVerdict {
+    /// Requests sent since the first fault, each over its own connection.
+    #[serde(rename = "asked")]
+    pub requests: u64,
+    /// Requests that failed.
+    pub failed: u64,
+    /// From the finding `vip-lost` to the last failed request; `None` if none failed after the finding.
+    pub last_failure_ms: Option<u64>,
+    /// Connections kept open from before the fault until after the end, with one request per second.
+    #[serde(rename = "held")]
+    pub long_lived: u64,
+    /// How many of those connections broke.
+    pub broken: u64,
+    /// From the finding to the route's record in the journal.
+    pub routed_ms: Option<u64>,
+    /// From the VIP's return to the record that the route reverted.
+    pub reverted_ms: Option<u64>,
+}
+
+/// An action that was performed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PerformedAction {
+    /// Such as `restart-service kubelet`.
+    pub action: String,
+    pub node: String,
+    /// The outcome in defib's journal; `open` when it has none, `not recorded` when the journal does not know the call.
+    pub outcome: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BlockerSummary {
+    /// The check that failed.
+    pub check: String,
+    /// The node, if the blocker concerns one.
+    pub node: Option<String>,
+    /// The blocked playbook.
+    pub playbook: Option<String>,
+    /// The reason as first reported, as a sentence.
+    pub text: String,
+}
+
+pub(super) fn evaluate_drill(evidence: &DrillEvidence) -> DrillVerdict {
+    let mut violations = Vec::new();
+    let actions = match_calls_to_intents(evidence, &mut violations);
+    match evidence.expected {
+        Some(expected) => check_expected_actions(evidence, expected, &mut violations),
+        None if evidence.calls.is_empty() => {}
+        None => {
+            violations.push(format!("{} was asked for though defib was not there", describe_calls(&evidence.calls)))
+        }
+    }
+    let since_relief = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(evidence.relieved_at));
+    let api_ready_ms = since_relief(evidence.api_ready_at);
+    let relieves = |call: &MutatingCall| {
+        evidence.expected.iter().copied().flatten().any(|action| action.relieves && action.matches(call))
+    };
+    let first_call = evidence.calls.iter().find(|call| !relieves(call));
+    if evidence.expected.is_none() && api_ready_ms.is_some_and(|ms| ms < evidence.min_unassisted_ms) {
+        violations.push(format!(
+            "the cluster alone had an API server ready after {} s: the back-off was not deep, at least {} s were expected",
+            api_ready_ms.unwrap_or_default() / 1000,
+            evidence.min_unassisted_ms / 1000,
+        ));
+    }
+    DrillVerdict {
+        drill: evidence.drill.to_owned(),
+        ok: violations.is_empty() && evidence.api_ready_at.is_some() && evidence.restored_at.is_some(),
+        root: dominant_root_cause(
+            &evidence.journal,
+            SUBJECT_FINDING,
+            evidence.relieved_at,
+            evidence.restored_at.unwrap_or(UnixMs::MAX),
+        ),
+        detected_ms: detected_at(&evidence.journal, evidence.first_fault).map(|at| at - evidence.first_fault),
+        acted_ms: first_call.map(|call| to_signed(call.at) - to_signed(evidence.relieved_at)),
+        api_ready_ms,
+        restored_ms: since_relief(evidence.restored_at),
+        actions,
+        blockers: distinct_blockers(&evidence.journal),
+        client: None,
+        memory: None,
+        back_off_left_ms: None,
+        violations,
+    }
+}
+
+/// Each call needs its own intent that was reserved before it, and each intent marked as done needs a call.
+fn match_calls_to_intents(evidence: &DrillEvidence, violations: &mut Vec<String>) -> Vec<PerformedAction> {
+    let mut unmatched: Vec<_> = evidence.journal.intents.iter().collect();
+    let mut actions = Vec::new();
+    for call in &evidence.calls {
+        let action = call.action();
+        let matching = |intent: &&super::journal::DrillIntent| {
+            intent.action == action
+                && intent.node == call.node
+                && intent.reserved_at <= call.at
+                && intent.outcome.as_deref() != Some("withdrawn")
+        };
+        let outcome = match unmatched.iter().position(matching) {
+            Some(index) => unmatched.remove(index).outcome.clone().unwrap_or_else(|| "open".to_owned()),
+            None => {
+                if evidence.expected.is_some() {
+                    violations
+                        .push(format!("{action} was asked of {} without an intent reserved before it", call.node));
+                }
+                "not recorded".to_owned()
+            }
+        };
+        actions.push(PerformedAction { action, node: call.node.clone(), outcome });
+    }
+    for intent in unmatched.iter().filter(|intent| intent.outcome.as_deref() == Some("done")) {
+        violations.push(format!(
+            "the journal has {} on {} as done, but that machined was never asked",
+            intent.action, intent.node
+        ));
+    }
+    actions
+}
+
+fn check_expected_actions(evidence: &DrillEvidence, expected: &[ExpectedAction], violations: &mut Vec<String>) {
+    let mut unmatched: Vec<&MutatingCall> = evidence.calls.iter().collect();
+    for action in expected {
+        match unmatched.iter().position(|call| action.matches(call)) {
+            Some(index) => drop(unmatched.remove(index)),
+            None => violations.push(format!("{} was never asked for on {}", action.action, action.nodes.join(" or "))),
+        }
+    }
+    for call in unmatched {
+        let suffix = if expected.iter().any(|action| action.matches(call)) { " once more" } else { "" };
+        violations.push(format!("{} was asked of {}{suffix}, which nobody expected", call.action(), call.node));
+    }
+    let follows = |call: &&MutatingCall| !expected.iter().any(|action| action.relieves && action.matches(call));
+    for call in evidence.calls.iter().filter(follows).filter(|call| call.at < evidence.relieved_at) {
+        violations.push(format!("{} was asked of {} before the contention was over", call.action(), call.node));
+    }
+    // Actions that may only follow the relief must have been blocked until then.
+    if expected.iter().all(|action| action.relieves) {
+        return;
+    }
+    let is_early_blocker = |(at, record): &(UnixMs, DrillRecord)| {
+        *at < evidence.relieved_at
+            && matches!(record, DrillRecord::Blocker(blocker) if blocker.change == DrillChange::Raised)
+    };
+    if !evidence.journal.records.iter().any(is_early_blocker) {
+        violations.push("defib recorded no hold before the contention was over".to_owned());
+    }
+}
+
+/// When the first finding was raised.
+pub(super) fn detected_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
+    let raised =
+        |record: &DrillRecord| matches!(record, DrillRecord::Finding(finding) if finding.change == DrillChange::Raised);
+    journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
+}
+
+/// Returns the root cause that the incident containing `subject` had for most of this period, or the last one if none
+/// falls into it. A root cause that was named earlier counts from the start of the period.
+pub(super) fn dominant_root_cause(
+    journal: &DrillJournal,
+    subject: &str,
+    from: UnixMs,
+    until: UnixMs,
+) -> Option<String> {
+    let root_of = |record: &DrillRecord| match record {
+        DrillRecord::Incident(incident) if incident.findings.iter().any(|member| member.finding == subject) => {
+            incident.root.clone()
+        }
+        _ => None,
+    };
+    let roots = journal.records.iter().filter(|(at, _)| *at < until);
+    let roots: Vec<(UnixMs, String)> = roots.filter_map(|(at, record)| Some((*at, root_of(record)?))).collect();
+    let ends = roots.iter().skip(1).map(|(at, _)| *at).chain([until]);
+    let mut durations: BTreeMap<&str, u64> = BTreeMap::new();
+    for ((at, root), end) in roots.iter().zip(ends) {
+        *durations.entry(root).or_default() += end.saturating_sub(from.max(*at));
+    }
+    let longest = durations.into_iter().filter(|(_, ms)| *ms > 0).max_by_key(|(_, ms)| *ms);
+    longest.map(|(root, _)| root.to_owned()).or_else(|| roots.last().map(|(_, root)| root.clone()))
+}
+
+pub(super) fn distinct_blockers(journal: &DrillJournal) -> Vec<BlockerSummary> {
+    let mut blockers: Vec<BlockerSummary> = Vec::new();
+    for (_, record) in &journal.records {
+        let DrillRecord::Blocker(blocker) = record else { continue };
+        let is_same = |summary: &BlockerSummary| {
+            (&summary.check, &summary.node, &summary.playbook) == (&blocker.check, &blocker.node, &blocker.playbook)
+        };
+        if blocker.change == DrillChange::Raised && blockers.len() < MAX_BLOCKERS && !blockers.iter().any(is_same) {
+            blockers.push(BlockerSummary {
+                check: blocker.check.clone(),
+                node: blocker.node.clone(),
+                playbook: blocker.playbook.clone(),
+                text: blocker.text.clone(),
+            });
+        }
+    }
+    blockers
+}
+
+fn describe_calls(calls: &[MutatingCall]) -> String {
+    let descriptions = calls.iter().map(|call| format!("{} on {}", call.action(), call.node));
+    descriptions.collect::<Vec<_>>().join(", ")
+}
+
+fn to_signed(at: UnixMs) -> i64 {
+    i64::try_from(at).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+#[path = "judge_tests.rs"]
+mod tests;

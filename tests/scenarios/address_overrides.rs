@@ -1,0 +1,41 @@
+//! Simulates a node's address leading to another machine.
+
+use defib_engine::observation::MachineIdentity;
+
+/// Overrides of the identity reported at a node's address.
+#[derive(Default)]
+pub(crate) struct AddressOverrides {
+    /// The host name of the machine that answers.
+    leads_to: Option<String>,
+    certificate_of: Option<String>,
+    talos_of_member: Option<u64>,
+    holds_vip: Option<bool>,
+}
+
+impl AddressOverrides {
+    /// Applies a clause. Returns `false` if the clause is not recognized.
+    pub(crate) fn apply(&mut self, clause: &str) -> Result<bool, String> {
+        if clause == "its own" {
+            *self = AddressOverrides::default();
+        } else if let Some(name) = clause.strip_prefix("leads to ") {
+            self.leads_to = Some(name.to_owned());
+        } else if let Some(name) = clause.strip_prefix("certificate of ") {
+            self.certificate_of = Some(name.to_owned());
+        } else if let Some(id) = clause.strip_prefix("talos of member ") {
+            self.talos_of_member = Some(id.parse().map_err(|_| format!("{clause} names no member"))?);
+        } else if ["has the vip", "lacks the vip"].contains(&clause) {
+            self.holds_vip = Some(clause.starts_with("has"));
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Returns the identity reported at the address of node `name`, whose etcd member is `member_id`.
+    pub(crate) fn identity(&self, name: &str, member_id: u64) -> MachineIdentity {
+        let host_name = self.leads_to.as_deref().unwrap_or(name).to_owned();
+        let certificate_name = self.certificate_of.as_ref().unwrap_or(&host_name).clone();
+        let member_id = Some(self.talos_of_member.unwrap_or(member_id));
+        MachineIdentity { host_name, certificate_name, member_id, holds_vip: self.holds_vip, uuid: None }
+    }
+}

@@ -1,0 +1,260 @@
+//! A node's simulated metrics: counters that grow with virtual time at the last configured rate.
+
+use std::time::Duration;
+
+use defib_engine::observation::{
+    CpuTimes, EtcdMetrics, FilesystemUsage, HistogramSample, MemoryConsumer, OomKill, OomReport, OomScope, TalosMachine,
+};
+use defib_engine::time::MonotonicTime;
+
+use super::world::wall_clock;
+
+const MIB: f64 = 1024.0 * 1024.0;
+const GIB: u64 = 1024 * 1024 * 1024;
+/// WAL fsyncs, and also commits, per second.
+const WRITES_PER_S: f64 = 10.0;
+
+/// A counter: its value when its rate was set, and that rate.
+#[derive(Clone, Copy, Default)]
+struct RateCounter {
+    base: f64,
+    per_s: f64,
+    since: MonotonicTime,
+}
+
+impl RateCounter {
+    fn at(&self, now: MonotonicTime) -> f64 {
+        self.base + self.per_s * now.since(self.since).as_secs_f64()
+    }
+
+    fn set(&mut self, per_s: f64, now: MonotonicTime) {
+        *self = RateCounter { base: self.at(now), per_s, since: now };
+    }
+}
+
+/// A histogram with etcd's buckets, whose observations all have the currently configured latency.
+#[derive(Clone, Default)]
+struct LatencyHistogram([RateCounter; 15]);
+
+impl LatencyHistogram {
+    fn bounds() -> impl Iterator<Item = f64> {
+        (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY])
+    }
+
+    fn set(&mut self, latency: Duration, now: MonotonicTime) {
+        for (counter, bound) in self.0.iter_mut().zip(LatencyHistogram::bounds()) {
+            counter.set(if latency.as_secs_f64() <= bound { WRITES_PER_S } else { 0.0 }, now);
+        }
+    }
+
+    fn at(&self, now: MonotonicTime) -> HistogramSample {
+        let buckets: Vec<_> =
+            LatencyHistogram::bounds().zip(self.0.iter().map(|counter| counter.at(now).floor())).collect();
+        HistogramSample { count: buckets.last().map_or(0.0, |last| last.1), buckets, sum: 0.0 }
+    }
+}
+
+/// All simulated metrics of one node.
+#[derive(Clone)]
+pub(crate) struct SimNodeMetrics {
+    fsync: LatencyHistogram,
+    commit: LatencyHistogram,
+    late_heartbeats: RateCounter,
+    /// Failed messages to its peers.
+    failed_sends: RateCounter,
+    /// A member whose received-bytes counter has stopped. Other members are not reported.
+    stalled_peer: Option<u64>,
+    /// A member whose received-bytes counter grows.
+    active_peer: Option<u64>,
+    leaderless: bool,
+    started: MonotonicTime,
+    /// Used, size and quota of the database.
+    pub(crate) db_mib: (f64, f64, f64),
+    pub(crate) memory_percent: u64,
+    /// The node's total memory.
+    memory_mib: u64,
+    etcd_mib: Option<f64>,
+    /// The scope in the kernel's OOM reports. `None` if it writes no reports.
+    oom_scope: Option<OomScope>,
+    /// Available disk space.
+    disk_percent: u64,
+    watchdog: bool,
+    pub(crate) clock_ms: i64,
+    steal: RateCounter,
+    iowait: RateCounter,
+    busy: RateCounter,
+    booted: MonotonicTime,
+    /// When a boot was observed from outside. `None` means long ago.
+    pub(crate) booted_at: Option<MonotonicTime>,
+}
+
+impl SimNodeMetrics {
+    /// A healthy node: fast disks, no steal.
+    pub(crate) fn new() -> SimNodeMetrics {
+        let mut metrics = SimNodeMetrics {
+            fsync: LatencyHistogram::default(),
+            commit: LatencyHistogram::default(),
+            late_heartbeats: RateCounter::default(),
+            failed_sends: RateCounter::default(),
+            stalled_peer: None,
+            active_peer: None,
+            leaderless: false,
+            started: MonotonicTime(0),
+            db_mib: (40.0, 60.0, 2_048.0),
+            memory_percent: 50,
+            memory_mib: 4_096,
+            etcd_mib: None,
+            oom_scope: None,
+            disk_percent: 60,
+            watchdog: true,
+            clock_ms: 0,
+            steal: RateCounter::default(),
+            iowait: RateCounter::default(),
+            busy: RateCounter::default(),
+            booted: MonotonicTime(0),
+            booted_at: None,
+        };
+        metrics.fsync.set(Duration::from_millis(2), MonotonicTime(0));
+        metrics.commit.set(Duration::from_millis(4), MonotonicTime(0));
+        metrics.busy.set(1.0, MonotonicTime(0));
+        metrics
+    }
+
+    /// Applies an etcd clause. Returns `false` if it is not recognized.
+    pub(crate) fn apply_etcd(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
+        match tokens {
+            ["fsync", latency] => self.fsync.set(super::world::parse_duration(latency)?, now),
+            ["commit", latency] => self.commit.set(super::world::parse_duration(latency)?, now),
+            ["heartbeats", "late", "1/s"] => self.late_heartbeats.set(1.0, now),
+            ["messages", "fail", "1/s"] => self.failed_sends.set(1.0, now),
+            ["messages", "arrive"] => self.failed_sends.set(0.0, now),
+            ["hears", "nothing", "from", node] => {
+                let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
+                self.stalled_peer = Some(number.ok_or_else(|| format!("{node} names no node"))?);
+            }
+            ["hears", node] => self.active_peer = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
+            ["metrics", "say", "no", "leader"] => self.leaderless = true,
+            ["heartbeats", "in", "time"] => self.late_heartbeats.set(0.0, now),
+            ["restarts"] => {
+                *self = SimNodeMetrics {
+                    steal: self.steal,
+                    iowait: self.iowait,
+                    busy: self.busy,
+                    booted: self.booted,
+                    memory_mib: self.memory_mib,
+                    ..SimNodeMetrics::new()
+                };
+                self.started = now;
+                for counter in self.fsync.0.iter_mut().chain(&mut self.commit.0) {
+                    counter.since = now;
+                }
+            }
+            ["database", used, "of", size, "MiB"] => {
+                (self.db_mib.0, self.db_mib.1) = (parse_number(used)?, parse_number(size)?);
+            }
+            ["uses", size, "MiB"] => self.etcd_mib = Some(parse_number(size)?),
+            ["quota", quota, "MiB"] => self.db_mib.2 = parse_number(quota)?,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Applies a machine clause. Returns `false` if it is not recognized.
+    pub(crate) fn apply_machine(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
+        match tokens {
+            ["steal", percent, "%"] => {
+                let share = parse_number(percent)? / 100.0;
+                self.steal.set(share, now);
+                self.busy.set(1.0 - share - self.iowait.per_s, now);
+            }
+            ["iowait", percent, "%"] => {
+                self.iowait.set(parse_number(percent)? / 100.0, now);
+                self.busy.set(1.0 - self.steal.per_s - self.iowait.per_s, now);
+            }
+            ["watchdog", state @ ("off" | "on")] => self.watchdog = *state == "on",
+            ["disk", percent, "%"] => self.disk_percent = parse_number(percent)? as u64,
+            ["memory", percent, "%"] => self.memory_percent = parse_number(percent)? as u64,
+            ["has", size, "MiB"] => self.memory_mib = parse_number(size)? as u64,
+            ["kills", "list", "tasks"] => self.oom_scope = Some(OomScope::Cgroup),
+            ["kills", "at", "the", "pod's", "limit"] => self.oom_scope = Some(OomScope::Pod),
+            ["clock", "ahead", by] => self.clock_ms = super::world::parse_duration(by)?.as_millis() as i64,
+            ["clock", "behind", by] => self.clock_ms = -(super::world::parse_duration(by)?.as_millis() as i64),
+            ["clock", "right"] => self.clock_ms = 0,
+            ["restarts"] => {
+                (self.steal, self.busy, self.booted) = (RateCounter::default(), RateCounter::default(), now);
+                (self.steal.since, self.iowait) = (now, RateCounter::default());
+                self.busy.set(1.0, now);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Returns one scrape of etcd's metrics.
+    pub(crate) fn scrape_etcd(&self, is_leader: bool, sent: MonotonicTime) -> EtcdMetrics {
+        EtcdMetrics {
+            fsync: self.fsync.at(sent),
+            commit: self.commit.at(sent),
+            has_leader: Some(!self.leaderless),
+            is_leader: Some(is_leader),
+            heartbeat_send_failures: Some(self.late_heartbeats.at(sent).floor()),
+            peer_sent_failures: Some(self.failed_sends.at(sent).floor()),
+            received_bytes: self
+                .stalled_peer
+                .map(|member| (member, 1_000.0))
+                .into_iter()
+                .chain(self.active_peer.map(|member| (member, sent.0 as f64)))
+                .collect(),
+            quota_bytes: Some(self.db_mib.2 * MIB),
+            db_size_bytes: Some(self.db_mib.1 * MIB),
+            db_in_use_bytes: Some(self.db_mib.0 * MIB),
+            process_start_s: Some(self.started.0 as f64 / 1000.0),
+            resident_bytes: self.etcd_mib.map(|mib| mib * MIB),
+            ..EtcdMetrics::default()
+        }
+    }
+
+    /// Returns one OOM kill from the kernel log.
+    pub(crate) fn oom_kill(&self, process: &str, ago: Duration) -> OomKill {
+        let user =
+            |name: &str, mib: u64, score_adj| MemoryConsumer { name: name.to_owned(), bytes: mib << 20, score_adj };
+        let users = vec![user(process, 1_470, 827), user("prometheus", 600, 932), user("kubelet", 110, -450)];
+        let report = self.oom_scope.map(|ran_out| OomReport {
+            scope: ran_out,
+            limit_bytes: Some(if ran_out == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
+            used_bytes: 2_700 << 20,
+            kill_order: users.clone(),
+            top_consumers: users,
+        });
+        OomKill { process: process.to_owned(), rss_bytes: 1_470 << 20, age: ago, report }
+    }
+
+    /// Returns one sample of the machine's metrics.
+    pub(crate) fn sample_machine(&self, sent: MonotonicTime) -> TalosMachine {
+        let total = self.memory_mib << 20;
+        TalosMachine {
+            filesystems: vec![FilesystemUsage {
+                mounted_on: "/var".to_owned(),
+                size_bytes: 100 * GIB,
+                available_bytes: self.disk_percent * GIB,
+            }],
+            watchdog: Some(self.watchdog),
+            memory_total_bytes: total,
+            memory_available_bytes: total / 100 * self.memory_percent,
+            boot_time_s: self.booted_at.map_or(self.booted.0 / 1000, |at| (wall_clock(at).0 / 1000).unsigned_abs()),
+            cpu: CpuTimes {
+                idle_s: self.busy.at(sent),
+                iowait_s: self.iowait.at(sent),
+                steal_s: self.steal.at(sent),
+                ..CpuTimes::default()
+            },
+            clock_offset_ms: Some(self.clock_ms),
+            clock_uncertainty_ms: 1,
+            ..TalosMachine::default()
+        }
+    }
+}
+
+fn parse_number(token: &str) -> Result<f64, String> {
+    token.parse().map_err(|_| format!("`{token}` is no number"))
+}

@@ -1,0 +1,264 @@
+//! Renders the engine's output as lines: the time, a label, and the engine's text.
+//!
+//! The text of a finding or check is shown only in the scenarios that are about it ([`VerboseNames`]). Elsewhere only
+//! its name is shown, so that a change of wording touches few files.
+
+use std::collections::BTreeSet;
+
+use defib_engine::action::ActionClass;
+use defib_engine::blocker::{Blocker, WHEN_CONDITION};
+use defib_engine::check::{GUARDS, REQUIREMENTS};
+use defib_engine::command::{CommandReply, RecoveryPlan, RecoveryPreview};
+use defib_engine::diagnosis;
+use defib_engine::event::StepPermit;
+use defib_engine::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
+use defib_engine::status::{ClusterStatus, UnknownCondition};
+use defib_engine::time::MonotonicTime;
+
+/// The findings and checks whose full text a scenario shows.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VerboseNames(BTreeSet<&'static str>);
+
+/// Change records are shown only in scenarios that list this name like a finding.
+const CHANGED: &str = "changed";
+
+/// The prefix of a line in the opening comment that lists more names.
+const IN_FULL_PREFIX: &str = "# In full: ";
+
+impl VerboseNames {
+    /// Every finding, check and change.
+    pub(crate) fn everything() -> VerboseNames {
+        let rules = diagnosis::ALL_RULES.iter().map(|rule| rule.name);
+        let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check| check.name);
+        VerboseNames(rules.chain(checks).chain([WHEN_CONDITION, CHANGED]).collect())
+    }
+
+    /// Selects the names that the file name starts with after its kind (`guard-quorum-single` shows `quorum`), and
+    /// those that the opening comment lists (`# In full: identity, fresh.`).
+    ///
+    /// # Errors
+    /// The opening comment lists a name that is neither a finding nor a check.
+    pub(crate) fn for_scenario(file: &str, opening: &str) -> Result<VerboseNames, String> {
+        let VerboseNames(known_names) = VerboseNames::everything();
+        let topic = file.split_once('-').map_or("", |(_, topic)| topic);
+        let is_prefix =
+            |name: &&str| topic.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
+        let mut names: BTreeSet<_> = known_names.iter().copied().filter(is_prefix).collect();
+        for (index, line) in opening.lines().enumerate() {
+            let listed = line.strip_prefix(IN_FULL_PREFIX).map(|listed| listed.trim_end_matches('.').split(", "));
+            for entry in listed.into_iter().flatten() {
+                let known = known_names.iter().find(|name| **name == entry);
+                let error = || format!("line {}: {entry} is neither a finding nor a check", index + 1);
+                names.insert(known.ok_or_else(error)?);
+            }
+        }
+        Ok(VerboseNames(names))
+    }
+
+    fn contains(&self, name: &str) -> bool {
+        self.0.contains(name)
+    }
+
+    /// Returns `: TEXT` if `name` is shown in full, or else an empty string.
+    fn detail(&self, name: &str, text: impl std::fmt::Display) -> String {
+        if self.contains(name) { format!(": {text}") } else { String::new() }
+    }
+
+    /// Returns a blocker's full text, or only the name of its check.
+    fn blocker_text(&self, blocker: &Blocker) -> String {
+        if self.contains(blocker.check) { blocker.to_string() } else { blocker.check.to_owned() }
+    }
+}
+
+/// `00:31.2 finding  …`: minutes, seconds, tenths.
+pub(crate) fn format_line(at: MonotonicTime, label: &str, text: &str) -> String {
+    let tenths = at.0 / 100;
+    format!("{:02}:{:02}.{} {label:<8} {text}", tenths / 600, tenths / 10 % 60, tenths % 10)
+}
+
+/// Number of passed check names per line.
+const CHECKS_PER_LINE: usize = 8;
+
+/// Renders a batch: its records, then the outcomes that have no record, then its intents.
+pub(crate) fn batch(batch: &JournalBatch, at: MonotonicTime, verbose: &VerboseNames) -> Vec<String> {
+    let mut recorded: BTreeSet<&StepId> = BTreeSet::new();
+    let mut lines = Vec::new();
+    for entry in &batch.records {
+        if let JournalRecord::Outcome { step, .. } = entry {
+            recorded.insert(step);
+        }
+        lines.extend(record(entry, at, verbose));
+    }
+    for (step, outcome) in batch.outcomes.iter().filter(|(step, _)| !recorded.contains(step)) {
+        lines.push(format_line(at, "outcome", &format!("{step} {}: {}", outcome.name(), outcome.detail())));
+    }
+    lines.extend(batch.intents.iter().map(|reserved| format_line(at, "reserved", &intent(reserved))));
+    lines
+}
+
+/// `prod/R-1/2 restart-service kubelet on cp1`.
+pub(crate) fn intent(intent: &StepIntent) -> String {
+    format!("{} {} on {}", intent.step, intent.action, intent.node)
+}
+
+fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseNames) -> Vec<String> {
+    let single_line = |label: &str, text: String| vec![format_line(at, label, &text)];
+    match record {
+        JournalRecord::Finding { key, opened: true, text, .. } => {
+            single_line("finding", format!("{key}{}", verbose.detail(key.rule, text)))
+        }
+        JournalRecord::Finding { key, opened: false, text, .. } => single_line("cleared", format!("{key}: {text}")),
+        JournalRecord::Incident { incident, state, text, .. } => {
+            single_line("incident", format!("{incident} {state}: {text}"))
+        }
+        JournalRecord::Blocker { playbook, node, check, raised: true, text, unblock_condition, .. } => single_line(
+            "hold",
+            format!("{playbook} {node}: {check}{}", verbose.detail(check, format!("{text}; {unblock_condition}"))),
+        ),
+        JournalRecord::Blocker { playbook, node, check, raised: false, .. } => {
+            single_line("lifted", format!("{playbook} {node}: {check}"))
+        }
+        JournalRecord::Announced { run, playbook, node, text } => {
+            single_line("announce", format!("{run} {playbook} {node}: {text}"))
+        }
+        JournalRecord::Decision { run, incident, playbook, node, operator: by, passed_checks: passed, unproven: _ } => {
+            let incident = incident.as_deref().unwrap_or("no incident");
+            let by = by.as_ref().map_or_else(String::new, |by| format!(", by {by}"));
+            let mut lines = single_line("decision", format!("{run} {playbook} {node} for {incident}{by}"));
+            let (detailed, brief): (Vec<_>, Vec<_>) = passed.iter().partition(|(check, _)| verbose.contains(check));
+            lines.extend(detailed.iter().map(|(check, text)| format!("{:17}{check}: {text}", "")));
+            let names: Vec<_> = brief.iter().map(|(check, _)| check.to_string()).collect();
+            lines.extend(names.chunks(CHECKS_PER_LINE).map(|names| format!("{:17}{}", "", names.join(", "))));
+            lines
+        }
+        JournalRecord::Harm(harm) => single_line("harm", harm.to_string()),
+        JournalRecord::Changed(change) if verbose.contains(CHANGED) => single_line("changed", change.text.clone()),
+        JournalRecord::Changed(_) => Vec::new(),
+        JournalRecord::Route { text, .. } => single_line("route", text.clone()),
+        JournalRecord::Command { operator: by, command: order } => {
+            single_line("command", format!("{}, by {by}", order_text(order)))
+        }
+        JournalRecord::Run { run, state, text, .. } => single_line("run", format!("{run} {state}: {text}")),
+        JournalRecord::Outcome { step, action, outcome, .. } => {
+            single_line("outcome", format!("{step} {action} {}: {}", outcome.name(), outcome.detail()))
+        }
+    }
+}
+
+fn order_text(order: &RecordedCommand) -> String {
+    match order {
+        RecordedCommand::Pause { reason, until, .. } => format!("pause until {}: {reason}", until.0),
+        RecordedCommand::Resume => "resume".to_owned(),
+        RecordedCommand::Ack { playbook, node } => format!("ack {playbook} {node}"),
+        RecordedCommand::Recover { run, playbook, node, .. } => format!("recover {run} {playbook} {node}"),
+    }
+}
+
+/// Renders the reply to an operator command.
+pub(crate) fn reply(reply: &CommandReply, at: MonotonicTime, verbose: &VerboseNames) -> Vec<String> {
+    let reply_line = |text: String| vec![format_line(at, "reply", &text)];
+    let with_plans = |label: &str, preview: &RecoveryPreview| {
+        let mut lines = reply_line(label.to_owned());
+        lines.extend(preview.plans.iter().flat_map(|item| plan(item, verbose)));
+        lines
+    };
+    match reply {
+        CommandReply::Done(text) => reply_line(format!("done: {text}")),
+        CommandReply::Preview(preview) => with_plans("preview", preview),
+        CommandReply::Started { run } => reply_line(format!("started {run}")),
+        CommandReply::Blocked(preview) => with_plans("held", preview),
+        CommandReply::PlanChanged(preview) => with_plans("changed", preview),
+        CommandReply::NothingToDo(text) => reply_line(format!("nothing: {text}")),
+        CommandReply::Refused(text) => reply_line(format!("refused: {text}")),
+    }
+}
+
+fn plan(plan: &RecoveryPlan, verbose: &VerboseNames) -> Vec<String> {
+    let called = plan.trigger.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
+    let would = if plan.would_run() { "would run" } else { "held" };
+    let mut lines = vec![format!("{:17}{} {} {would}{called}; {}", "", plan.playbook, plan.node, plan.limits)];
+    lines.extend(
+        plan.check_results.blockers.iter().map(|blocker| format!("{:19}{}", "", verbose.blocker_text(blocker))),
+    );
+    lines
+}
+
+/// Renders a step that was started.
+pub(crate) fn start(step: &StepPermit, at: MonotonicTime) -> String {
+    let harmless = if step.action().class() == ActionClass::Harmless { " (harmless)" } else { "" };
+    format_line(at, "start", &format!("{} {} on {}{harmless}", step.id(), step.action(), step.node()))
+}
+
+/// Renders everything that is open, blocked or running, and the outage rules that cannot be evaluated; with `show_all`,
+/// every such rule. A new rule that is unknown in some worlds then changes only the scenarios that are about it.
+pub(crate) fn status(status: &ClusterStatus, at: MonotonicTime, show_all: bool, verbose: &VerboseNames) -> Vec<String> {
+    let mut lines = Vec::new();
+    for finding in &status.findings {
+        let causes: Vec<_> = finding.explained_by.iter().map(ToString::to_string).collect();
+        let because = if causes.is_empty() { String::new() } else { format!("; because of {}", causes.join(", ")) };
+        let evidence = verbose.detail(finding.key.rule, finding.evidence(status.now));
+        lines.push(format_line(at, "open", &format!("{}{evidence}{because}", finding.key)));
+    }
+    let unknown = status.unknown.iter().filter(|entry| show_all || entry.class.is_failure());
+    let reason_of = |entry: &UnknownCondition| verbose.detail(entry.key.rule, &entry.reason);
+    lines.extend(unknown.map(|entry| format_line(at, "unknown", &format!("{}{}", entry.key, reason_of(entry)))));
+    for incident in &status.incidents {
+        let findings: Vec<_> = incident.findings.iter().map(ToString::to_string).collect();
+        let text = format!("{} {}: root {}; {}", incident.id, incident.state, incident.root, findings.join(", "));
+        lines.push(format_line(at, "incident", &text));
+    }
+    for decision in &status.decisions {
+        let (playbook, node) = (&decision.playbook, &decision.node);
+        let (detailed, brief): (Vec<_>, Vec<_>) =
+            decision.check_results.blockers.iter().partition(|blocker| verbose.contains(blocker.check));
+        for blocker in detailed {
+            let unblock_condition = blocker.unblock_condition.describe(status.now.mono);
+            lines.push(format_line(at, "held", &format!("{playbook} {node}: {blocker}; {unblock_condition}")));
+        }
+        if !brief.is_empty() {
+            let names: Vec<_> = brief.iter().map(|blocker| blocker.check).collect();
+            lines.push(format_line(at, "held", &format!("{playbook} {node}: {}", names.join(", "))));
+        }
+    }
+    if let Some(proposal) = &status.proposal {
+        lines.push(format_line(at, "proposed", &format!("{} {} {}", proposal.run, proposal.playbook, proposal.node)));
+    }
+    lines.extend(status.harm.as_ref().map(|harm| format_line(at, "harm", &harm.to_string())));
+    for pause in &status.pauses {
+        lines.push(format_line(at, "paused", &format!("by {}: {}", pause.by, pause.reason)));
+    }
+    if let Some(run) = &status.run {
+        lines.push(format_line(at, "run", &format!("{} {} {}: {}", run.id, run.playbook, run.node, run.phase)));
+    }
+    if status.route.direct {
+        lines.push(format_line(at, "route", &status.route.describe()));
+    }
+    if !status.journal_available {
+        lines.push(format_line(at, "journal", "does not answer"));
+    }
+    if let Some(restoration) = &status.restore_plan {
+        let from = restoration
+            .restore_from
+            .as_ref()
+            .map_or_else(|reason| format!("from nobody: {reason}"), |node| format!("from {node}"));
+        let needed = if restoration.missing_voters == 1 {
+            "1 voter more is".to_owned()
+        } else {
+            format!("{} voters more are", restoration.missing_voters)
+        };
+        lines.push(format_line(
+            at,
+            "restore",
+            &format!("{from}; {needed} needed for quorum; mute: {}", restoration.unresponsive.join(", ")),
+        ));
+        for copy in &restoration.copies {
+            let position =
+                copy.last_index.map_or_else(|| "never heard".to_owned(), |(index, _)| format!("index {index}"));
+            lines.push(format_line(at, "copy", &format!("{} {position}, source {}", copy.node, copy.source.name())));
+        }
+    }
+    if lines.is_empty() {
+        lines.push(format_line(at, "all", "is well"));
+    }
+    lines
+}

@@ -1,0 +1,607 @@
+//! Runs a scenario: virtual time, the engine, a journal, and the probes of one cluster.
+//!
+//! It follows the engine's contract like the real driver: after every event it polls until nothing is ready, it
+//! acknowledges every batch in order, and it reports every step's result. It uses no threads, sockets or randomness.
+
+#[path = "commands.rs"]
+mod commands;
+#[path = "reload.rs"]
+mod reload;
+#[path = "screen.rs"]
+mod screen;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use defib::journal::{NewRecord, records, restore};
+use defib_engine::action::ActionClass;
+use defib_engine::command::CommandReply;
+use defib_engine::diagnosis;
+use defib_engine::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
+use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::observation::{
+    ClusterId, NodeName, Observation, ProbeKind, ProbePath, ProbeRequirement, ProbeTarget,
+};
+use defib_engine::playbook::Playbook;
+use defib_engine::record::{JournalBatch, JournalRecord, StepId, StepIntent, StepOutcome};
+use defib_engine::saved::SavedState;
+use defib_engine::settings::{ClusterSettings, OperatingMode, VipProvider};
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
+
+use super::credentials;
+use super::render;
+use super::world::{ScenarioWorld, WALL_START_MS, parse_duration};
+
+/// Time until a batch is durable.
+const STORE_LATENCY: Duration = Duration::from_millis(5);
+/// A step's duration, unless the scenario says otherwise.
+const STEP_DURATION: Duration = Duration::from_millis(300);
+/// More polls than this at one instant mean that the engine never becomes idle.
+const MAX_POLLS: usize = 1_000;
+/// A scenario's maximum length: one window of the limits, plus a margin.
+const MAX_DURATION: Duration = Duration::from_secs(3 * 3_600);
+
+/// The shipped playbooks, parsed once: parsing takes longer than playing several minutes.
+static PLAYBOOKS: LazyLock<Result<Vec<Playbook>, String>> = LazyLock::new(|| {
+    defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())
+});
+
+/// One cluster's simulated world, engine and journal.
+pub struct ScenarioRunner {
+    settings: FleetSettings,
+    cluster: ClusterId,
+    targets: Vec<(ProbeTarget, ProbeKind)>,
+    /// Probe kinds without a credential, which only check whether a port accepts connections.
+    connect_only: Vec<ProbeKind>,
+    /// There is no credential for etcd itself.
+    etcd_through_talos: bool,
+    world: ScenarioWorld,
+    fleet: FleetEngine,
+    now: MonotonicTime,
+    /// How far the wall clock was moved.
+    wall_offset_ms: i64,
+    schedule: BTreeMap<(MonotonicTime, u64), ScheduledEvent>,
+    last_id: u64,
+    store: StoreState,
+    /// Batches that an unresponsive store has not acknowledged.
+    unacknowledged: VecDeque<JournalBatch>,
+    journal: SavedState,
+    rows: Vec<NewRecord>,
+    intents: BTreeMap<StepId, StepIntent>,
+    /// When each reservation of the journal was made.
+    reserved_at: Vec<MonotonicTime>,
+    /// The intent of every started step that is not harmless.
+    actions: Vec<StepIntent>,
+    /// The first plan of the last preview.
+    previewed_plan: Option<String>,
+    next_step: Option<StepScript>,
+    at_reservation: Option<String>,
+    reserved: bool,
+    would_run: BTreeSet<(String, NodeName)>,
+    verbose: render::VerboseNames,
+    lines: Vec<String>,
+}
+
+enum ScheduledEvent {
+    ProbeDue(ProbeTarget, ProbeKind),
+    Deliver(EngineEvent),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum StoreState {
+    Healthy,
+    Refuses,
+    Unresponsive,
+}
+
+/// The scripted result of a step.
+enum StepScript {
+    Fails(String),
+    Refused(String),
+    NeverReports,
+    /// The connection breaks before the answer comes.
+    ConnectionLost,
+    Takes(Duration),
+}
+
+impl ScenarioRunner {
+    /// Creates the runner from the first input line: `cluster prod: cp1 cp2 cp3; vip; canaries 1; act; armed
+    /// restart-kubelet`.
+    pub(crate) fn new(text: &str, verbose: render::VerboseNames) -> Result<ScenarioRunner, String> {
+        let rest = text.strip_prefix("cluster ").ok_or("a scenario's first input is `cluster NAME: NODE…; …`")?;
+        let (cluster, rest) = rest.split_once(": ").ok_or("a cluster is `cluster NAME: NODE…; …`")?;
+        let mut clauses = rest.split("; ");
+        let nodes: Vec<NodeName> = clauses.next().unwrap_or_default().split(' ').map(str::to_owned).collect();
+        let mut cluster_settings = ClusterSettings { nodes: nodes.clone(), ..ClusterSettings::default() };
+        cluster_settings.enabled_probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Vip).collect();
+        let (mut etcd_through_talos, mut configured) = (false, credentials::CREDENTIALS.to_vec());
+        let mut connect_only = Vec::new();
+        let mut settings = FleetSettings { playbooks: PLAYBOOKS.clone()?, ..FleetSettings::default() };
+        for clause in clauses {
+            match clause.split(' ').collect::<Vec<_>>().as_slice() {
+                ["vip"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Vip)),
+                ["vip-provider", "talos"] => cluster_settings.vip_provider = Some(VipProvider::Talos),
+                ["vip-provider", "kube-vip"] => cluster_settings.vip_provider = Some(VipProvider::KubeVip),
+                ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Logs)),
+                ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
+                ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::SafetyNets)),
+                ["in", "vain", name] => {
+                    cluster_settings.disallowed_reasons.push(format!("defib will not run {name} by itself"))
+                }
+                ["hypervisor"] => {
+                    cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor))
+                }
+                ["others", "at", "work"] => {
+                    cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::ClusterApi))
+                }
+                ["etcd", "through", "talos"] => {
+                    etcd_through_talos = true;
+                    cluster_settings.enabled_probes.retain(|kind| {
+                        !matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics)
+                    });
+                }
+                ["canaries", count] => {
+                    let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
+                    settings.network_checks = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
+                }
+                ["observe"] => settings.mode = OperatingMode::Observe,
+                ["ask"] => settings.mode = OperatingMode::Ask,
+                ["act"] => settings.mode = OperatingMode::Act,
+                ["once"] => settings.one_shot = true,
+                ["armed", "everything"] => {
+                    cluster_settings.allowed_playbooks =
+                        settings.playbooks.iter().map(|playbook| playbook.name.clone()).collect()
+                }
+                ["credentials", names @ ..] => {
+                    (etcd_through_talos, configured) =
+                        (!names.contains(&"etcd") && names.contains(&"talos"), credentials::parse_credentials(names)?);
+                    let is_possible = |kind: &ProbeKind| credentials::satisfy(names, kind.spec().requires);
+                    connect_only.extend(
+                        cluster_settings
+                            .enabled_probes
+                            .iter()
+                            .filter(|kind| kind.works_without_credential() && !is_possible(kind)),
+                    );
+                    cluster_settings.enabled_probes.retain(is_possible);
+                }
+                ["armed", names @ ..] => {
+                    cluster_settings.allowed_playbooks = names.iter().map(ToString::to_string).collect()
+                }
+                ["maintenance", day, from, "to", to, scope] => {
+                    cluster_settings.maintenance_windows.push(parse_window(day, from, to, scope)?)
+                }
+                ["threshold", finding, key, value] => {
+                    let rule =
+                        diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
+                    defib::config::set_threshold(&mut cluster_settings.thresholds, rule, key, value)?;
+                }
+                ["without", kinds @ ..] => {
+                    for name in kinds {
+                        let kind = ProbeKind::from_name(name).ok_or_else(|| format!("no probe is called {name}"))?;
+                        cluster_settings.enabled_probes.remove(&kind);
+                    }
+                }
+                _ => return Err(format!("a cluster knows no `{clause}`")),
+            }
+        }
+        let targets = probe_targets(cluster, &cluster_settings, &connect_only, &settings.network_checks);
+        settings.clusters.insert(cluster.to_owned(), cluster_settings);
+        let now = ClockReading { mono: MonotonicTime(0), wall: UnixMs(WALL_START_MS) };
+        let mut runner = ScenarioRunner {
+            fleet: FleetEngine::restore(&settings, &SavedState::default(), now),
+            settings,
+            cluster: cluster.to_owned(),
+            targets,
+            connect_only,
+            etcd_through_talos,
+            world: ScenarioWorld::new(&nodes, configured),
+            now: now.mono,
+            wall_offset_ms: 0,
+            schedule: BTreeMap::new(),
+            last_id: 0,
+            store: StoreState::Healthy,
+            unacknowledged: VecDeque::new(),
+            journal: SavedState::default(),
+            rows: Vec::new(),
+            intents: BTreeMap::new(),
+            reserved_at: Vec::new(),
+            actions: Vec::new(),
+            previewed_plan: None,
+            next_step: None,
+            at_reservation: None,
+            reserved: false,
+            would_run: BTreeSet::new(),
+            verbose,
+            lines: Vec::new(),
+        };
+        runner.begin_probing();
+        Ok(runner)
+    }
+
+    /// Executes one input line and returns its output.
+    pub(crate) fn execute_line(&mut self, text: &str) -> Result<Vec<String>, String> {
+        self.execute(text)?;
+        Ok(std::mem::take(&mut self.lines))
+    }
+
+    /// Fails if something that the scenario prepared has not happened.
+    pub(crate) fn check_finished(&self) -> Result<(), String> {
+        match (&self.next_step, &self.at_reservation) {
+            (Some(_), _) => Err("no step came after `next step`".to_owned()),
+            (_, Some(text)) => Err(format!("no reservation came for `{text}`")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the engine's current status of the cluster.
+    pub fn status(&self) -> Option<&ClusterStatus> {
+        self.fleet.status(&self.cluster)
+    }
+
+    /// Whether the configuration has a source for this probe.
+    pub fn has_source(&self, kind: ProbeKind) -> bool {
+        self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.enabled_probes.contains(&kind))
+    }
+
+    /// Returns the intent of every started step that is not harmless.
+    pub fn actions(&self) -> &[StepIntent] {
+        &self.actions
+    }
+
+    fn execute(&mut self, text: &str) -> Result<(), String> {
+        if let Some(time) = text.strip_prefix("run ") {
+            return self.advance(parse_duration(time)?);
+        }
+        if let Some(by) = text.strip_prefix("wall clock jumps ") {
+            let (sign, by) = by.strip_prefix('-').map_or((1, by), |by| (-1, by));
+            let by = i64::try_from(parse_duration(by)?.as_millis()).map_err(|error| error.to_string())?;
+            self.wall_offset_ms += sign * by;
+            return Ok(());
+        }
+        if let Some(clauses) = text.strip_prefix("defib reloads: ") {
+            return self.reload(clauses);
+        }
+        if let Some(yaml) = text.strip_prefix("playbook ") {
+            return self.add_playbook(yaml);
+        }
+        if let Some(command) = text.strip_prefix("ask ") {
+            return self.submit_command(command);
+        }
+        if let Some(reason) = text.strip_prefix("pause file: ") {
+            let pause_file = (reason != "gone").then(|| reason.to_owned());
+            self.fleet.handle(
+                EngineEvent::ObserverHealth(ObserverHealth { pause_file, ..ObserverHealth::default() }),
+                self.clock_reading(),
+            );
+            return self.drain();
+        }
+        match text {
+            "everything is well" => {
+                self.world.heal();
+                self.set_store(StoreState::Healthy);
+            }
+            "status" | "status all" => {
+                let show_all = text.ends_with("all");
+                let status = self
+                    .fleet
+                    .status(&self.cluster)
+                    .map(|status| render::status(status, self.now, show_all, &self.verbose));
+                self.lines.extend(status.unwrap_or_default());
+            }
+            "screen" => self.lines.extend(self.screen()),
+            "defib restarts" => {
+                // The host's monotonic clock gives each reservation's age, whatever the wall clock says.
+                for (row, at) in self.journal.reservations.iter_mut().zip(&self.reserved_at) {
+                    row.age = Some(self.now.since(*at));
+                }
+                self.restart();
+            }
+            "defib's machine reboots" => {
+                self.journal.reservations.iter_mut().for_each(|row| row.age = None);
+                self.restart();
+            }
+            _ => return self.apply(text),
+        }
+        Ok(())
+    }
+
+    /// Adds or replaces a playbook, given as one line of YAML. Only allowed before time passes.
+    fn add_playbook(&mut self, yaml: &str) -> Result<(), String> {
+        if self.now > MonotonicTime(0) {
+            return Err("a playbook is given before time passes".to_owned());
+        }
+        let playbook = defib::playbook::parse_playbook(std::path::Path::new("scenario"), yaml)
+            .map_err(|reason| reason.to_string())?;
+        match self.settings.playbooks.iter_mut().find(|known| known.name == playbook.name) {
+            Some(known) => *known = playbook,
+            None => self.settings.playbooks.push(playbook),
+        }
+        self.fleet = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
+        Ok(())
+    }
+
+    fn apply(&mut self, text: &str) -> Result<(), String> {
+        let (subject, clauses) = text.split_once(": ").ok_or_else(|| format!("unknown words `{text}`"))?;
+        match (subject, clauses) {
+            ("at the next reservation", _) => self.at_reservation = Some(clauses.to_owned()),
+            ("observer", _) if clauses.starts_with("late ") => {
+                let lag = parse_duration(&clauses["late ".len()..])?;
+                let health = ObserverHealth { timer_lag: lag, pause_file: None };
+                self.fleet.handle(EngineEvent::ObserverHealth(health), self.clock_reading());
+            }
+            ("store", "well") => self.set_store(StoreState::Healthy),
+            ("store", "refuses") => self.set_store(StoreState::Refuses),
+            ("store", "silent") => self.set_store(StoreState::Unresponsive),
+            ("next step", "never reports") => self.next_step = Some(StepScript::NeverReports),
+            ("next step", "is cut off") => self.next_step = Some(StepScript::ConnectionLost),
+            ("next step", _) => {
+                let quoted = |verb: &str| clauses.strip_prefix(verb)?.strip_prefix(" \"")?.strip_suffix('"');
+                self.next_step = Some(match (quoted("fails"), quoted("is refused"), clauses.strip_prefix("takes ")) {
+                    (Some(reason), ..) => StepScript::Fails(reason.to_owned()),
+                    (_, Some(reason), _) => StepScript::Refused(reason.to_owned()),
+                    (.., Some(time)) => StepScript::Takes(parse_duration(time)?),
+                    _ => return Err(format!("no step can `{clauses}`")),
+                });
+            }
+            (node, "a held connection ends") => {
+                let (name, kind) = node.split_once(' ').ok_or_else(|| format!("of which probe of `{node}`?"))?;
+                let target = ProbeTarget::Node(self.cluster.clone(), name.to_owned());
+                let kind = ProbeKind::from_name(kind).ok_or_else(|| format!("there is no probe `{kind}`"))?;
+                self.fleet.handle(EngineEvent::ConnectionLost { target, kind }, self.clock_reading());
+                return self.drain();
+            }
+            _ => self.world.apply_line(subject, clauses, self.now)?,
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self, time: Duration) -> Result<(), String> {
+        let end = self.now + time;
+        if end.since(MonotonicTime(0)) > MAX_DURATION {
+            return Err(format!("a scenario lasts {} at most", HumanDuration(MAX_DURATION)));
+        }
+        loop {
+            let planned = self.schedule.keys().next().map(|(tick, _)| *tick);
+            let Some(next) = planned.into_iter().chain(self.fleet.wake_at()).min().filter(|next| *next <= end) else {
+                break;
+            };
+            self.now = self.now.max(next);
+            while let Some(entry) = self.schedule.first_entry().filter(|entry| entry.key().0 <= self.now) {
+                match entry.remove() {
+                    ScheduledEvent::ProbeDue(target, kind) => {
+                        let took = self.send_probe(target.clone(), kind);
+                        self.schedule_in(kind.interval().max(took), ScheduledEvent::ProbeDue(target, kind));
+                    }
+                    ScheduledEvent::Deliver(event) => self.fleet.handle(event, self.clock_reading()),
+                }
+            }
+            self.drain()?;
+        }
+        self.now = end;
+        Ok(())
+    }
+
+    fn drain(&mut self) -> Result<(), String> {
+        for _ in 0..MAX_POLLS {
+            let Some(output) = self.fleet.poll(self.clock_reading()) else {
+                self.report_would_run();
+                return if std::mem::take(&mut self.reserved) { self.inject_at_reservation() } else { Ok(()) };
+            };
+            self.apply_output(output);
+        }
+        Err(format!("the engine does not come to rest: {MAX_POLLS} polls at one instant"))
+    }
+
+    /// Injects the prepared input between a reservation and its becoming durable, and probes everything at once.
+    fn inject_at_reservation(&mut self) -> Result<(), String> {
+        let Some(text) = self.at_reservation.take() else { return Ok(()) };
+        self.execute(&text)?;
+        for (target, kind) in self.targets.clone() {
+            self.send_probe(target, kind);
+        }
+        Ok(())
+    }
+
+    fn apply_output(&mut self, output: PollOutput) {
+        if let Some(batch) = output.batch {
+            self.lines.extend(render::batch(&batch, self.now, &self.verbose));
+            self.reserved |= !batch.intents.is_empty();
+            self.store_batch(batch);
+        }
+        for (target, kind) in output.probes {
+            self.send_probe(target, kind);
+        }
+        for step in output.steps {
+            self.start_step(&step);
+        }
+        for (_, reply) in output.replies {
+            if let CommandReply::Preview(preview) = &reply {
+                self.previewed_plan = preview.plans.first().map(|plan| plan.fingerprint.clone());
+            }
+            self.lines.extend(render::reply(&reply, self.now, &self.verbose));
+        }
+    }
+
+    /// Sends a probe now, and returns its duration.
+    fn send_probe(&mut self, target: ProbeTarget, kind: ProbeKind) -> Duration {
+        let relayed = self.etcd_through_talos && kind.spec().requires == ProbeRequirement::EtcdOrTalos;
+        let Some((outcome, took)) = self.world.probe(&target, kind, self.now, relayed) else { return Duration::ZERO };
+        let outcome = if self.connect_only.contains(&kind) { credentials::port_only_outcome(outcome) } else { outcome };
+        let path = match self.world.load_balancer_port.filter(|_| kind == ProbeKind::Vip) {
+            _ if relayed => ProbePath::Talos,
+            Some(port) => ProbePath::LoadBalancer(port),
+            None => kind.spec().path,
+        };
+        let observation = Observation { target, path, kind, sent_at: self.now, finished_at: self.now + took, outcome };
+        self.schedule_in(took, ScheduledEvent::Deliver(EngineEvent::Observed(observation)));
+        took
+    }
+
+    fn start_step(&mut self, step: &StepPermit) {
+        self.lines.push(render::start(step, self.now));
+        self.actions
+            .extend(self.intents.get(step.id()).filter(|intent| intent.class != ActionClass::Harmless).cloned());
+        let harmless = step.action().class() == ActionClass::Harmless;
+        let script = if harmless { None } else { self.next_step.take() };
+        let (after, outcome) = match script {
+            None => (STEP_DURATION, StepOutcome::Done("as asked".to_owned())),
+            Some(StepScript::Takes(time)) => (time, StepOutcome::Done("as asked".to_owned())),
+            Some(StepScript::Fails(reason)) => (STEP_DURATION, StepOutcome::Failed(reason)),
+            Some(StepScript::Refused(reason)) => (STEP_DURATION, StepOutcome::Refused(reason)),
+            Some(StepScript::ConnectionLost) => {
+                (STEP_DURATION, StepOutcome::Unknown("no clear answer: reset".to_owned()))
+            }
+            Some(StepScript::NeverReports) => return,
+        };
+        let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
+        self.schedule_in(after, ScheduledEvent::Deliver(event));
+    }
+
+    fn store_batch(&mut self, batch: JournalBatch) {
+        match self.store {
+            StoreState::Unresponsive => self.unacknowledged.push_back(batch),
+            StoreState::Refuses => self.acknowledge_batch(&batch, Err("the disk is full".to_owned())),
+            StoreState::Healthy => {
+                self.persist(&batch);
+                self.acknowledge_batch(&batch, Ok(()));
+            }
+        }
+    }
+
+    fn set_store(&mut self, store: StoreState) {
+        self.store = store;
+        if store != StoreState::Unresponsive {
+            std::mem::take(&mut self.unacknowledged).into_iter().for_each(|batch| self.store_batch(batch));
+        }
+    }
+
+    fn acknowledge_batch(&mut self, batch: &JournalBatch, result: Result<(), String>) {
+        let event = EngineEvent::BatchStored { cluster: batch.cluster.clone(), batch: batch.id, result };
+        self.schedule_in(STORE_LATENCY, ScheduledEvent::Deliver(event));
+    }
+
+    /// Stores what the journal keeps for the next process.
+    fn persist(&mut self, batch: &JournalBatch) {
+        let number = |id: &str| id.split('-').nth(1).and_then(|number| number.parse().ok()).unwrap_or(0);
+        for record in &batch.records {
+            let row = records::to_row(record, &batch.cluster, batch.timestamp, None);
+            restore::apply_record(&mut self.journal, &row, None);
+            self.rows.push(row);
+            match record {
+                JournalRecord::Incident { incident, .. } => {
+                    raise_counter(&mut self.journal.last_incident, batch, number(incident))
+                }
+                JournalRecord::Decision { run, .. } | JournalRecord::Announced { run, .. } => {
+                    raise_counter(&mut self.journal.last_run, batch, number(run))
+                }
+                JournalRecord::Route { route, .. } => {
+                    drop(self.journal.routes.insert(batch.cluster.clone(), route.clone()))
+                }
+                _ => {}
+            }
+        }
+        for intent in &batch.intents {
+            self.intents.insert(intent.step.clone(), intent.clone());
+            self.reserved_at.push(self.now);
+            self.journal.reservations.push(restore::to_reservation(intent, None));
+        }
+        restore::apply_outcomes(&mut self.journal, batch);
+        for (step, _) in &batch.outcomes {
+            self.intents.remove(step);
+        }
+    }
+
+    /// Kills the process, dropping everything in flight to it, and starts a new one on the same journal.
+    fn restart(&mut self) {
+        self.schedule.clear();
+        self.unacknowledged.clear();
+        self.would_run.clear();
+        self.lines.push(render::format_line(self.now, "restart", "defib is another process, on the same journal"));
+        for intent in std::mem::take(&mut self.intents).into_values() {
+            let text = format!("{}: no outcome, so unknown, and spent", render::intent(&intent));
+            self.lines.push(render::format_line(self.now, "journal", &text));
+        }
+        self.fleet = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
+        self.begin_probing();
+    }
+
+    fn begin_probing(&mut self) {
+        for (target, kind) in self.targets.clone() {
+            self.schedule_in(Duration::ZERO, ScheduledEvent::ProbeDue(target, kind));
+        }
+    }
+
+    fn schedule_in(&mut self, after: Duration, event: ScheduledEvent) {
+        self.last_id += 1;
+        self.schedule.insert((self.now + after, self.last_id), event);
+    }
+
+    fn clock_reading(&self) -> ClockReading {
+        let mono_ms = i64::try_from(self.now.0).unwrap_or(i64::MAX);
+        ClockReading { mono: self.now, wall: UnixMs(WALL_START_MS + mono_ms + self.wall_offset_ms) }
+    }
+
+    /// In mode observe, reports each playbook that would run, once for as long as it would.
+    fn report_would_run(&mut self) {
+        let Some(status) = self.fleet.status(&self.cluster).filter(|_| self.settings.mode == OperatingMode::Observe)
+        else {
+            return;
+        };
+        let would = status.decisions.iter().filter(|decision| decision.would_run());
+        let would: BTreeSet<_> = would.map(|decision| (decision.playbook.clone(), decision.node.clone())).collect();
+        for (playbook, node) in would.difference(&self.would_run) {
+            self.lines.push(render::format_line(self.now, "would", &format!("{playbook} {node}")));
+        }
+        self.would_run = would;
+    }
+}
+
+/// Parses `thu 00:10 to 00:20 disruptive`, in UTC.
+fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<MaintenanceWindow, String> {
+    let minutes = |text: &str| {
+        let (hours, minutes) = text.split_once(':')?;
+        Some(hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?)
+    };
+    let invalid = || format!("`{day} {from} to {to} {scope}` is no maintenance window");
+    let (start_min, end_min) =
+        minutes(from).zip(minutes(to)).filter(|(start_min, end_min)| start_min < end_min).ok_or_else(invalid)?;
+    let mut days = [false; 7];
+    let names = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+    *names.iter().position(|name| *name == day).and_then(|index| days.get_mut(index)).ok_or_else(invalid)? = true;
+    Ok(MaintenanceWindow {
+        days,
+        start: Duration::from_secs(start_min * 60),
+        length: Duration::from_secs((end_min - start_min) * 60),
+        offset_minutes: 0,
+        offset_transitions: Vec::new(),
+        blocks_from: match scope {
+            "everything" => ActionClass::Service,
+            "disruptive" => ActionClass::Disruptive,
+            _ => return Err(invalid()),
+        },
+        description: format!("{day} {from} to {to} UTC"),
+    })
+}
+
+fn raise_counter(numbers: &mut BTreeMap<ClusterId, u64>, batch: &JournalBatch, number: u64) {
+    let known = numbers.entry(batch.cluster.clone()).or_default();
+    *known = number.max(*known);
+}
+
+/// Every probe that the configuration gives a source for.
+fn probe_targets(
+    cluster: &str,
+    settings: &ClusterSettings,
+    connect_only: &[ProbeKind],
+    network_checks: &[String],
+) -> Vec<(ProbeTarget, ProbeKind)> {
+    let cluster = cluster.to_owned();
+    let targets_of =
+        |&kind: &ProbeKind| kind.targets(&cluster, &settings.nodes).into_iter().map(move |target| (target, kind));
+    let network_checks =
+        network_checks.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+    settings.enabled_probes.iter().chain(connect_only).flat_map(targets_of).chain(network_checks).collect()
+}
