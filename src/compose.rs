@@ -168,7 +168,8 @@ fn not_allowed_in_cluster<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbo
 /// Returns a warning for each built-in playbook that a custom one supersedes.
 pub fn superseded_warnings(playbooks: &[Playbook]) -> impl Iterator<Item = String> {
     playbooks.iter().filter_map(|builtin| {
-        let (name, custom) = (&builtin.name, &playbook::superseded_by(playbooks, builtin)?.name);
+        let name = &builtin.name;
+        let custom = &playbook::superseded_by(playbooks, builtin)?.name;
         Some(format!(
             "{custom} and {name} both answer {}, so the shipped {name} steps back: defib never starts it by itself. To \
              use both, make one the other's `on-failure`",
@@ -182,7 +183,9 @@ pub fn superseded_warnings(playbooks: &[Playbook]) -> impl Iterator<Item = Strin
 #[must_use]
 pub fn allowlist_corrections(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let correction = |cluster: &ClusterConfig| {
-        let (mut arm, mut unproven, mut wrong) = (Vec::new(), Vec::new(), false);
+        let mut arm = Vec::new();
+        let mut unproven = Vec::new();
+        let mut wrong = false;
         for (Playbook { name, .. }, refusal) in listed_playbooks(cluster, playbooks) {
             wrong |= matches!(refusal, Some(NotAllowedReason::Superseded(_) | NotAllowedReason::Unproven));
             match refusal {
@@ -193,7 +196,9 @@ pub fn allowlist_corrections(config: &Config, playbooks: &[Playbook]) -> Vec<Str
                 _ => unproven.push(name.as_str()),
             }
         }
-        let (name, arm, unproven) = (&cluster.name, arm.join(", "), unproven.join(", "));
+        let name = &cluster.name;
+        let arm = arm.join(", ");
+        let unproven = unproven.join(", ");
         wrong.then(|| format!("in the cluster {name}, write `arm: [{arm}]` and `arm-unproven: [{unproven}]`"))
     };
     config.clusters.iter().filter_map(correction).collect()

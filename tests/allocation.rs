@@ -29,7 +29,8 @@ fn now(at: MonotonicTime) -> ClockReading {
 
 /// Returns the model's result for every probe of a cluster.
 fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> {
-    let (cluster, nodes) = ("prod".to_owned(), NODES.map(str::to_owned));
+    let cluster = "prod".to_owned();
+    let nodes = NODES.map(str::to_owned);
     let probes_of = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
     let probes = ProbeKind::common().flat_map(probes_of);
     model.advance(at);
@@ -64,7 +65,8 @@ fn repeated_observation_does_not_allocate() {
     }
     let again = MonotonicTime(60_000) + Duration::from_millis(100);
     for observation in last.into_iter().filter(|observation| !WINDOWED_KINDS.contains(&observation.kind)) {
-        let (kind, target) = (observation.kind.name(), observation.target.to_string());
+        let kind = observation.kind.name();
+        let target = observation.target.to_string();
         let event = EngineEvent::Observed(Observation { sent_at: again, finished_at: again, ..observation });
         let region = Region::new(ALLOCATOR);
         fleet.handle(event, now(again));

@@ -80,7 +80,8 @@ fn mutate(rng: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = rng.choose(seeds).cloned().unwrap_or_default();
     for _ in 0..rng.between(1, 6) {
         let mut random_offset = |length: usize| usize::try_from(rng.between(0, length as u64)).unwrap();
-        let (from, to) = (random_offset(bytes.len()), random_offset(bytes.len()));
+        let from = random_offset(bytes.len());
+        let to = random_offset(bytes.len());
         let (from, to) = (from.min(to), from.max(to).min(from.min(to) + 64));
         match rng.between(0, 5) {
             0 => drop(bytes.drain(from..to)),
@@ -124,7 +125,8 @@ fn run_target(name: &str, target: fn(&[u8]), bytes: &[u8], label: &str) {
 fn no_input_panics_and_every_error_has_a_location() {
     let _guard = lock_allocator();
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let (seed, rounds) = (number("SEED").unwrap_or(SEED), number("ROUNDS").unwrap_or(ROUNDS));
+    let seed = number("SEED").unwrap_or(SEED);
+    let rounds = number("ROUNDS").unwrap_or(ROUNDS);
     eprintln!("SEED={seed}");
     for (name, target) in TARGETS {
         let seeds = good::seed_inputs(name);

@@ -77,7 +77,9 @@ fn every_printed_command_is_accepted_by_its_binary() {
     let unused: Vec<_> = printed::PROGRAMS.iter().filter(|program| !programs.contains(**program)).collect();
     assert!(unused.is_empty(), "no command was found for {unused:?}");
 
-    let (sandbox, pending, failures) = (CommandSandbox::new(), Mutex::new(calls.iter()), Mutex::new(Vec::new()));
+    let sandbox = CommandSandbox::new();
+    let pending = Mutex::new(calls.iter());
+    let failures = Mutex::new(Vec::new());
     let worker = || {
         for (args, origin) in std::iter::from_fn(|| pending.lock().unwrap().next()) {
             if let Err(error) = validate(&sandbox, args) {

@@ -110,8 +110,11 @@ impl EnginePorts for CrashingPorts {
             die();
         }
         let last = self.crash == CrashPoint::After(self.batches);
-        let (crash, intents) = (self.crash, !batch.intents.is_empty());
-        let (sender, cluster, id) = (self.stored.0.clone(), batch.cluster.clone(), batch.id);
+        let crash = self.crash;
+        let intents = !batch.intents.is_empty();
+        let sender = self.stored.0.clone();
+        let cluster = batch.cluster.clone();
+        let id = batch.id;
         self.journal.append(records::to_write_batch(&batch, None), move |result| {
             if (last || crash == CrashPoint::Durable && intents) && result.is_ok() {
                 die();
@@ -250,7 +253,8 @@ fn run_driver(config: &ChildConfig) {
             }
         }
         if config.pauses_at_s == Some(s) {
-            let (cluster, reason) = (Some(CLUSTER.to_owned()), "maintenance".to_owned());
+            let cluster = Some(CLUSTER.to_owned());
+            let reason = "maintenance".to_owned();
             let request = OperatorAction::Pause { cluster, reason, for_: Duration::from_secs(3_600) };
             events.push(EngineEvent::CommandReceived(Asked { id: 1, by: "somebody@here".to_owned(), kind: request }));
         }

@@ -92,7 +92,8 @@ impl FleetFixture {
         let start = MonotonicTime(7_000);
         worlds.values_mut().for_each(|world| drop(world.advance(start, false)));
         let driver = EngineDriver::new(&settings, saved, clock_at(start), RecordingPorts::default());
-        let (written, started) = (Vec::new(), Vec::new());
+        let written = Vec::new();
+        let started = Vec::new();
         let mut fixture = FleetFixture { worlds, driver, now: start, wake: Some(start), written, started };
         fixture.run_for(Duration::from_secs(400));
         fixture
@@ -126,7 +127,8 @@ impl FleetFixture {
 
     fn dispatch(&mut self, output: RecordingPorts) {
         for batch in output.batches {
-            let (cluster, id) = (batch.cluster.clone(), batch.id);
+            let cluster = batch.cluster.clone();
+            let id = batch.id;
             self.written.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
             let stored = EngineEvent::BatchStored { cluster: cluster.clone(), batch: id, result: Ok(()) };
             self.worlds.get_mut(&cluster).unwrap().emit(Duration::from_millis(2), stored);
@@ -137,7 +139,8 @@ impl FleetFixture {
             self.worlds.get_mut(&owner).unwrap().request_probe(&target, kind);
         }
         for step in output.steps {
-            let (cluster, class) = (step.cluster().clone(), step.action().class());
+            let cluster = step.cluster().clone();
+            let class = step.action().class();
             if class > ActionClass::Harmless {
                 self.started.push((self.now, cluster.clone(), class));
             }
@@ -214,8 +217,12 @@ fn disruptive_limit_is_shared_by_all_clusters() {
 #[test]
 fn disruptive_run_counts_after_its_cluster_is_removed() {
     let [cluster, node, playbook, run, action] = ["north", "cp1", "reboot", "R-1", "reboot-node"].map(str::to_owned);
-    let (class, at, age, ended) = (ActionClass::Disruptive, START_TIME, Some(Duration::ZERO), RunEffect::Ended);
-    let (unconfirmed, changed_nothing) = (None, false);
+    let class = ActionClass::Disruptive;
+    let at = START_TIME;
+    let age = Some(Duration::ZERO);
+    let ended = RunEffect::Ended;
+    let unconfirmed = None;
+    let changed_nothing = false;
     let spent = Reservation {
         cluster,
         node,

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn boot_time_is_readable_here_and_in_the_systemd_unit() {
-        let (first, second) = (current_boot_time().unwrap(), current_boot_time().unwrap());
+        let first = current_boot_time().unwrap();
+        let second = current_boot_time().unwrap();
         assert!(
             !first.id.is_empty()
                 && second.duration_since(&first).is_some_and(|passed| passed < Duration::from_secs(60))

@@ -29,7 +29,8 @@ pub fn create_new(path: &Path) -> io::Result<File> {
 /// # Errors
 /// The system's error.
 pub fn chown_to_dir_owner(file: &File, path: &Path) -> io::Result<()> {
-    let (dir, file_metadata) = (std::fs::metadata(parent_dir(path))?, file.metadata()?);
+    let dir = std::fs::metadata(parent_dir(path))?;
+    let file_metadata = file.metadata()?;
     if file_metadata.uid() == ROOT_UID && dir.uid() != ROOT_UID {
         fchown(file, Some(dir.uid()), Some(dir.gid()))?;
     }
@@ -120,7 +121,8 @@ mod tests {
         let dir = root.path().join("a/b");
         create_dir_all(&dir).unwrap();
         assert_eq!((mode(&dir), mode(&root.path().join("a"))), (0o700, 0o700));
-        let (file, victim) = (dir.join("file"), root.path().join("victim"));
+        let file = dir.join("file");
+        let victim = root.path().join("victim");
         std::fs::write(&victim, "mine").unwrap();
         std::os::unix::fs::symlink(&victim, &file).unwrap();
         assert_eq!(create_new(&file).unwrap_err().kind(), io::ErrorKind::AlreadyExists);

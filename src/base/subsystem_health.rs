@@ -123,10 +123,8 @@ mod tests {
         let test_failures =
             |cluster: &str| failures_for(cluster).problems.into_iter().filter(|message| message.contains("this-test"));
         let test_failures = |cluster| test_failures(cluster).collect::<Vec<_>>();
-        let (old, new) = (
-            SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test"),
-            SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test"),
-        );
+        let old = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test");
+        let new = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test");
         assert!(old.report(Some("old".to_owned())) && new.report(Some("new".to_owned())));
         assert!(!new.report(Some("new".to_owned())), "it is known");
         drop(old);

@@ -251,7 +251,8 @@ pub(super) fn is_port_in_use(config: &Config) -> bool {
 
 /// Returns the message for an unlocked journal while some process listens on the daemon's address.
 pub(super) fn no_journal_message(config: &Config) -> String {
-    let (journal, listen) = (config.journal_dir.display(), config.listen);
+    let journal = config.journal_dir.display();
+    let listen = config.listen;
     format!(
         "no daemon runs with the journal {journal}, but a program listens on {listen}. A defib that cannot use its \
          journal only observes, and takes no commands. It shows the reason at http://{listen}/readyz"

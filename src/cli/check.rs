@@ -129,8 +129,10 @@ async fn check_until_condition(
     multi_cluster: bool,
     playbooks: Vec<Playbook>,
 ) -> Vec<CheckReport> {
-    let (mut checker, started) = (ClusterChecker::new(config, multi_cluster, playbooks), Instant::now());
-    let (limit, mut last_printed) = (args.timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT), None);
+    let mut checker = ClusterChecker::new(config, multi_cluster, playbooks);
+    let started = Instant::now();
+    let limit = args.timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT);
+    let mut last_printed = None;
     loop {
         let reports = checker.check_once().await;
         let worst = reports
@@ -149,8 +151,8 @@ async fn check_until_condition(
         }
         let current = Some((cluster.clone(), headline.state, root.clone()));
         if current != last_printed {
-            let (remaining, state) =
-                (HumanDuration(Duration::from_secs(remaining.as_secs() + 1)), headline.state.title());
+            let remaining = HumanDuration(Duration::from_secs(remaining.as_secs() + 1));
+            let state = headline.state.title();
             print_error(&format!("defib: waiting up to {remaining}. {cluster}: {state}: {}", headline.sentence));
         }
         last_printed = current;
@@ -243,7 +245,8 @@ impl ClusterChecker<'_> {
     async fn check_once(&mut self) -> Vec<CheckReport> {
         let first_pass = !std::mem::replace(&mut self.warned, true);
         let ClusterChecker { config, multi_cluster, clock, settings, clients, observer, .. } = &*self;
-        let (mut probes, mut observations) = (JoinSet::new(), Vec::<Observation>::new());
+        let mut probes = JoinSet::new();
+        let mut observations = Vec::<Observation>::new();
         for (target, _, kind) in observer.probe_requests() {
             if probes.len() == MAX_CONCURRENT_PROBES {
                 observations.extend(probes.join_next().await.and_then(Result::ok));

@@ -72,7 +72,9 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
         Err(exit) => return exit,
     };
     let evidence = collect_evidence(&incident, &config.journal_dir);
-    let (id, cluster, command_prefix) = (&incident.id, &incident.cluster, self_invocation(config));
+    let id = &incident.id;
+    let cluster = &incident.cluster;
+    let command_prefix = self_invocation(config);
     if args.output == OutputFormat::Json {
         return print_json(&serde_json::json!({
             "version": API_VERSION, "model": incident.is_model, "cluster": cluster, "incident": id, "kept": evidence,
@@ -117,7 +119,8 @@ impl EvidenceFile {
             EvidenceKind::Recording => "flight recording",
         };
         let node = self.node.as_ref().map_or_else(String::new, |node| format!(", {node}"));
-        let (at, size) = (wall_clock::format_date_time(self.at_ms), self.bytes.div_ceil(1024));
+        let at = wall_clock::format_date_time(self.at_ms);
+        let size = self.bytes.div_ceil(1024);
         format!("{at}  {label}{node}, {size} KiB:")
     }
 }

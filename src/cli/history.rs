@@ -70,7 +70,8 @@ fn list_history(
     let filter = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &except, ..RecordFilter::default() };
     // Count first, so that rows the daemon adds meanwhile are not reported as omitted older rows.
     let total = reader.count(&filter)?;
-    let (mut records, intents) = (reader.query_records(limit, &filter)?, reader.intents(limit)?);
+    let mut records = reader.query_records(limit, &filter)?;
+    let intents = reader.intents(limit)?;
     records.rows.reverse();
     let damaged = [records.unreadable.describe("record", "seq"), intents.unreadable.describe("intent", "rowid")];
     let damaged: Vec<String> = damaged.into_iter().flatten().collect();

@@ -93,7 +93,9 @@ impl IncidentSelector {
                 known.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
             if !others.is_empty() {
                 let kind = if newest.outage { "outage" } else { "incident" };
-                let (id, cluster, others) = (&newest.id, &newest.cluster, label_list(&others));
+                let id = &newest.id;
+                let cluster = &newest.cluster;
+                let others = label_list(&others);
                 print_error(&format!("defib: {id} of {cluster} is the newest {kind}; there are also {others}"));
             }
             return Ok(newest);

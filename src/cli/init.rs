@@ -225,7 +225,8 @@ fn output_dir(output: &Path) -> PathBuf {
 
 /// Returns the deduplicated endpoint addresses and the names that could not be resolved.
 async fn resolve_endpoints(endpoints: &[String], offline: bool, deadline: Instant) -> (Vec<SocketAddr>, Vec<String>) {
-    let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut unresolved = Vec::new();
     for text in endpoints {
         let Some(endpoint) = TalosEndpoint::parse(text) else {
             unresolved.push(text.clone());
@@ -341,7 +342,8 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
         print_line(text.trim_end());
         return CliExit::Success;
     }
-    let (output, schema) = (args.output.display(), args.output.with_file_name(SCHEMA_FILE));
+    let output = args.output.display();
+    let schema = args.output.with_file_name(SCHEMA_FILE);
     let text = format!("# yaml-language-server: $schema={SCHEMA_FILE}\n{text}");
     match write_atomically(&args.output, &text, args.force) {
         Ok(()) => {

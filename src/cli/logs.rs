@@ -148,7 +148,8 @@ fn node_senders(clusters: &[&ClusterConfig], log_dir: &LogDirectory) -> io::Resu
         let mut unconfigured = log_dir.list_node_logs(&cluster.name)?;
         unconfigured.retain(|(_, log)| configured.iter().all(|(_, known)| known != log));
         for (name, log) in configured.into_iter().chain(unconfigured) {
-            let (cluster, last_ms) = (Some(cluster.name.clone()), log.last_received_ms()?);
+            let cluster = Some(cluster.name.clone());
+            let last_ms = log.last_received_ms()?;
             senders.push(LogSender { cluster, name, last_ms, log, address: None });
         }
     }
@@ -211,7 +212,8 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
     let grep = args.grep.as_deref().unwrap_or_default();
     let is_selected =
         |line: &LogLine| sender.address.is_none_or(|address| address == line.from) && line.contains_ignore_case(grep);
-    let (mut stdout, mut found) = (BufWriter::new(io::stdout()), false);
+    let mut stdout = BufWriter::new(io::stdout());
+    let mut found = false;
     let written = loop {
         let written = match lines.next().transpose()? {
             Some(line) if is_selected(&line) => {

@@ -421,7 +421,8 @@ fn reject_rehearsal(config: &Config) -> Result<(), CliExit> {
     if !is_rehearsal(config) {
         return Ok(());
     }
-    let (file, journal) = (config.file.display(), config.journal_dir.display());
+    let file = config.file.display();
+    let journal = config.journal_dir.display();
     print_error(&format!(
         "defib: MODEL: this command is for real clusters, so nothing is done. A rehearsal belongs to\n\
          {journal}\n\

@@ -160,7 +160,8 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
     for source in sources {
         let playbook = &source.playbook;
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
-        let (when, class) = (&playbook.trigger, playbook.class());
+        let when = &playbook.trigger;
+        let class = playbook.class();
         print_line(&format!("{} ({class})", playbook.name));
         print_row(format!("  when       {} for {}", when.finding.name, HumanDuration(when.open_for)));
         print_row(format!("  does       {}", steps.join(", then ")));

@@ -214,7 +214,8 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
 
 /// Whether there is a terminal on which the operator can read the plan and answer.
 fn is_interactive(args: &RecoverArgs) -> bool {
-    let (stdin_tty, stdout_tty) = (std::io::stdin().is_terminal(), std::io::stdout().is_terminal());
+    let stdin_tty = std::io::stdin().is_terminal();
+    let stdout_tty = std::io::stdout().is_terminal();
     args.output == OutputFormat::Text && stdin_tty && stdout_tty && std::io::stderr().is_terminal()
 }
 

@@ -420,7 +420,8 @@ fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String>
     let Scenario { name, description: about, .. } = &rehearsal.story;
     let speed =
         rehearsal.speed.map_or("as fast as it goes".to_owned(), |speed| format!("{speed} virtual seconds a second"));
-    let (mode, seed) = (rehearsal.settings.mode, rehearsal.seed);
+    let mode = rehearsal.settings.mode;
+    let seed = rehearsal.seed;
     let text = [
         format!("MODEL  {name}: {about}."),
         "       Three modelled nodes in virtual time, watched by the real program. No figure is a measurement."

@@ -97,8 +97,10 @@ fn apply_overrides(
 ) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
     let texts: Vec<(&str, &str)> = header.playbooks.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let load = |dir| playbook::load_recorded(&texts, dir).map_err(|problems| vec![problems.to_string()]);
-    let (recorded, mut playbooks) = (load(None)?, load(args.playbooks.as_deref())?);
-    let (mut changes, mut problems) = (Vec::new(), Vec::new());
+    let recorded = load(None)?;
+    let mut playbooks = load(args.playbooks.as_deref())?;
+    let mut changes = Vec::new();
+    let mut problems = Vec::new();
     for playbook in &playbooks {
         match header.playbooks.iter().find(|(name, _)| *name == playbook.name) {
             None => changes.push(format!("playbook {} is new", playbook.name)),

@@ -88,7 +88,8 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
         .unwrap_or_else(|| snapshot::snapshot_file_name(&cluster.name, Clock::start().now().wall).into());
     match snapshot::save_snapshot(member, &file).await {
         Ok(saved) => {
-            let (bytes, sha256) = (saved.bytes, saved.sha256);
+            let bytes = saved.bytes;
+            let sha256 = saved.sha256;
             print_line(&format!("{}: {bytes} bytes of {name}, checked against SHA-256 {sha256}", file.display()));
             CliExit::Success
         }

@@ -54,7 +54,8 @@ pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
         return print_status(args, config, fetch_status(config), || ());
     }
     let redraws = args.output == OutputFormat::Text && output::is_ansi_terminal();
-    let (mut shown, mut exit) = (None, CliExit::Success);
+    let mut shown = None;
+    let mut exit = CliExit::Success;
     while output::is_stdout_open() {
         let response = fetch_status(config);
         let key = change_key(&response);
@@ -77,7 +78,8 @@ pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
 fn change_key(response: &LiveStatus) -> Option<Vec<Value>> {
     let key_for = |state: &ClusterStateJson| {
         let findings: Vec<_> = state.findings.iter().map(|finding| &finding.key).collect();
-        let (proposed, route) = (state.proposal.as_ref().map(|proposal| &proposal.run), state.route.direct);
+        let proposed = state.proposal.as_ref().map(|proposal| &proposal.run);
+        let route = state.route.direct;
         let ClusterStateJson { cluster, headline, mode, root, run, harm, pauses, .. } = state;
         json!([cluster, headline.state, mode, root, findings, run, proposed, harm, pauses, route])
     };
@@ -200,8 +202,9 @@ fn render_clusters(
     command_prefix: &str,
 ) -> Vec<String> {
     let wrap_all = |lines: Vec<String>| lines.iter().flat_map(|line| wrap(line, 4, COLUMNS)).collect::<Vec<_>>();
-    let (before, after, last) =
-        (wrap_all(before), wrap_all(after), wrap_all(last_action_line(history).into_iter().collect()));
+    let before = wrap_all(before);
+    let after = wrap_all(after);
+    let last = wrap_all(last_action_line(history).into_iter().collect());
     states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
     let room = TERMINAL_HEIGHT.saturating_sub(terminal_rows(&before) + terminal_rows(&after));
     let render_cluster = |state: &ClusterStateJson| {
@@ -296,7 +299,8 @@ mod tests {
 
     /// Renders these rows (newest first) and collapses the output into one line.
     fn rendered(rows: &[RecordRow], talos: bool) -> String {
-        let (nodes, addresses) = (vec!["cp1".to_owned(), "cp2".to_owned()], vec!["192.0.2.1".to_owned()]);
+        let nodes = vec!["cp1".to_owned(), "cp2".to_owned()];
+        let addresses = vec!["192.0.2.1".to_owned()];
         let watched = WatchedCluster { name: "prod".to_owned(), nodes, addresses, talos, ..WatchedCluster::default() };
         let history = JournalHistory::from_rows(rows.iter().rev());
         let lines = render_clusters(

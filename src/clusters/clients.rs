@@ -165,7 +165,9 @@ impl ClusterClients {
             let Some((node_clients, driver)) = clients.nodes.get_mut(&node.name).zip(clients.hypervisor.clone()) else {
                 continue;
             };
-            let (cluster, name, talos) = (cluster.name.clone(), node.name.clone(), node_clients.talos.clone());
+            let cluster = cluster.name.clone();
+            let name = node.name.clone();
+            let talos = node_clients.talos.clone();
             node_clients.vm = Some(driver.vm_handle(hypervisor::VmLookup {
                 cluster,
                 name,
@@ -181,8 +183,8 @@ impl ClusterClients {
         let cluster = &self.config;
         let address_at = |port| SocketAddr::new(node.address, port);
         let on_disconnect = |kind| {
-            let (disconnect_tx, event) =
-                (disconnect_tx.clone(), (ProbeTarget::Node(cluster.name.clone(), node.name.clone()), kind));
+            let disconnect_tx = disconnect_tx.clone();
+            let event = (ProbeTarget::Node(cluster.name.clone(), node.name.clone()), kind);
             // If the queue is full or has no receiver, the next scheduled probe detects the problem.
             OnDisconnect::new(move || drop(disconnect_tx.try_send(event.clone())))
         };

@@ -84,7 +84,8 @@ pub async fn save_snapshot(member: &EtcdMemberClient, file: &Path) -> Result<Sav
     let _cleanup = PartialFileGuard(partial.clone());
     match download(&mut snapshot, output, &partial).await {
         Ok((saved, output)) => {
-            let (partial, file) = (partial.clone(), file.to_owned());
+            let partial = partial.clone();
+            let file = file.to_owned();
             let persisted = run_blocking(move || persist(&output, &partial, &file)).await;
             persisted.map(|()| saved).map_err(write_error)
         }
@@ -245,7 +246,9 @@ mod tests {
 
     #[test]
     fn prefers_newest_healthy_follower_and_falls_back_to_leader() {
-        let (leader, follower, lagging) = (member(1, 9_000), member(2, 8_990), member(3, 7_000));
+        let leader = member(1, 9_000);
+        let follower = member(2, 8_990);
+        let lagging = member(3, 7_000);
         assert_eq!(select_source_member(&[&leader, &follower, &lagging]), Some(1));
         assert_eq!(select_source_member(&[&leader, &lagging]), Some(0));
         let corrupt = EtcdStatus { errors: vec!["memberID:2 alarm:CORRUPT".to_owned()], ..follower.clone() };

@@ -70,7 +70,8 @@ pub(super) fn parse_api_fallback(
             "a lifeline needs the key \"kubernetes\" beside it: without it nobody asks which API server is ready";
         walk.error(node.position, text.to_owned());
     }
-    let (listen, kubeconfig) = (map.get("listen"), map.get("kubeconfig"));
+    let listen = map.get("listen");
+    let kubeconfig = map.get("kubeconfig");
     if listen.is_none() && kubeconfig.is_none() {
         walk.error(node.position, "a lifeline has the key \"listen\", \"kubeconfig\", or both".to_owned());
     }

@@ -80,7 +80,8 @@ impl ClusterConfig {
 }
 
 fn diff_nodes(path: &str, old: Option<&YamlNode>, new: Option<&YamlNode>, lines: &mut Vec<String>) {
-    let (old, new) = (old.filter(is_set), new.filter(is_set));
+    let old = old.filter(is_set);
+    let new = new.filter(is_set);
     if let (Some(before), Some(after)) = (old.and_then(named_children), new.and_then(named_children)) {
         let removed = before.iter().filter(|(name, _)| find_child(&after, name).is_none());
         for (name, _) in after.iter().chain(removed) {
@@ -89,7 +90,8 @@ fn diff_nodes(path: &str, old: Option<&YamlNode>, new: Option<&YamlNode>, lines:
         }
         return;
     }
-    let (before, after) = (old.map(to_flow_style), new.map(to_flow_style));
+    let before = old.map(to_flow_style);
+    let after = new.map(to_flow_style);
     if before != after {
         let display = |text: Option<String>| text.map_or_else(|| "not set".to_owned(), |text| truncate_value(&text));
         lines.push(format!("{path}: {} → {}", display(before), display(after)));
@@ -183,7 +185,8 @@ mod tests {
 
     #[test]
     fn reports_non_reloadable_key_with_its_line() {
-        let (old, new) = (parse_config(OLD), parse_config(&format!("{OLD}listen: 127.0.0.1:9999\n")));
+        let old = parse_config(OLD);
+        let new = parse_config(&format!("{OLD}listen: 127.0.0.1:9999\n"));
         let error = check_reloadable(&old, &new).unwrap_err().to_string();
         assert!(error.starts_with("defib.yaml:5:9: `listen` cannot change while defib runs; restart"), "{error}");
         let error = check_reloadable(&new, &old).unwrap_err().to_string();
@@ -197,8 +200,9 @@ mod tests {
             let text = format!("clusters:\n  - name: prod\n    nodes: [{{ name: cp1, address: 192.0.2.1 }}]\n{lines}");
             parse_config(&text).clusters.remove(0)
         };
-        let (old, allowed, vip) =
-            (cluster_with(""), cluster_with("    arm: [restart-kubelet]\n"), cluster_with("    vip: 192.0.2.100\n"));
+        let old = cluster_with("");
+        let allowed = cluster_with("    arm: [restart-kubelet]\n");
+        let vip = cluster_with("    vip: 192.0.2.100\n");
         assert!(old.has_same_probes(&allowed) && old.has_same_addresses(&allowed));
         assert!(!old.has_same_probes(&vip) && !old.has_same_addresses(&vip));
         let etcd = cluster_with("    etcd: { ca: a, certificate: b, key: c }\n");

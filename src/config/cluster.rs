@@ -75,7 +75,8 @@ pub(super) fn parse_cluster(
     let (nodes, address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
     let playbook_list = |key: &str| map.get(key).map_or_else(Vec::new, |node| parse_allowed_playbooks(walk, node));
-    let (allowed, unproven) = (playbook_list("arm"), playbook_list("arm-unproven"));
+    let allowed = playbook_list("arm");
+    let unproven = playbook_list("arm-unproven");
     walk.check_unique("playbook", allowed.iter().chain(&unproven).map(|(name, position)| (name, *position)));
     let maintenance = map.get("maintenance").map_or_else(Vec::new, |node| maintenance::parse_maintenance(walk, node));
     let thresholds = map
@@ -274,11 +275,9 @@ fn parse_credential(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_di
 }
 
 fn parse_pem_paths(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<PemFilePaths> {
-    let (ca, certificate, key) = (
-        parse_path(walk, map, "ca", base_dir),
-        parse_path(walk, map, "certificate", base_dir),
-        parse_path(walk, map, "key", base_dir),
-    );
+    let ca = parse_path(walk, map, "ca", base_dir);
+    let certificate = parse_path(walk, map, "certificate", base_dir);
+    let key = parse_path(walk, map, "key", base_dir);
     Some(PemFilePaths { ca: ca?, certificate: certificate?, key: key? })
 }
 
@@ -332,7 +331,8 @@ fn parse_cluster_api(
     let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
     let name_or =
         |key, default: Option<&str>| map.get(key).map_or(default.map(str::to_owned), |node| walk.name(node, key));
-    let (namespace, name) = (name_or("namespace", Some("default")), name_or("name", cluster_name));
+    let namespace = name_or("namespace", Some("default"));
+    let name = name_or("name", cluster_name);
     let management = KubeconfigUser { kubeconfig: kubeconfig?, context };
     Some(ClusterApiConfig { management, namespace: namespace?, name: name? })
 }

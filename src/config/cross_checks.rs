@@ -103,7 +103,8 @@ fn check_api_fallbacks(walk: &YamlReader<'_>, clusters: &[ParsedCluster], listen
             if let Some(ClusterAddress { label, position: conflict, .. }) =
                 cluster_addresses(parsed).find(is_same_address)
             {
-                let (name, line) = (&parsed.cluster.name, conflict.line);
+                let name = &parsed.cluster.name;
+                let line = conflict.line;
                 walk.error(
                     position,
                     format!(

@@ -43,7 +43,8 @@ fn parse_window(walk: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWin
             BLOCKED_CLASSES.iter().map(|(keyword, _)| *keyword),
         )
     });
-    let (days, hours) = (days?, hours?);
+    let days = days?;
+    let hours = hours?;
     let day_names: Vec<&str> = DAYS.into_iter().zip(days).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
     Some(MaintenanceWindow {
         days,
@@ -65,7 +66,9 @@ fn parse_time_range(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Maintena
         .required(map, "to")
         .and_then(|node| Some((parse_time_of_day(walk, node, "to", MINUTES_PER_DAY)?, node.position)));
     let offset = map.get("offset").map_or_else(|| Some(fixed_offset(0)), |node| parse_time_zone(walk, node));
-    let (from, (to, position), (zone, name)) = (from?, to?, offset?);
+    let from = from?;
+    let (to, position) = to?;
+    let (zone, name) = offset?;
     if from == to {
         walk.error(position, "from and to are the same; a whole day is 00:00 to 24:00".to_owned());
         return None;
@@ -148,6 +151,7 @@ fn parse_hh_mm(text: &str) -> Option<u16> {
     if !is_two_digits(hours) || !is_two_digits(minutes) {
         return None;
     }
-    let (hours, minutes): (u16, u16) = (hours.parse().ok()?, minutes.parse().ok()?);
+    let hours: u16 = hours.parse().ok()?;
+    let minutes: u16 = minutes.parse().ok()?;
     (minutes < 60 && hours * 60 + minutes <= MINUTES_PER_DAY).then_some(hours * 60 + minutes)
 }

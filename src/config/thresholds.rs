@@ -83,7 +83,8 @@ fn parse_threshold(threshold: &Threshold, text: &str) -> Result<f64, String> {
     };
     let value = value.ok_or_else(|| format!("{finding}: {name} {} is not {expected}", quote_value(text)))?;
     if !(*min..=*max).contains(&value) {
-        let (min, max) = (threshold.format_value(*min), threshold.format_value(*max));
+        let min = threshold.format_value(*min);
+        let max = threshold.format_value(*max);
         return Err(format!("{finding}: {name} {} is not between {min} and {max}", quote_value(text)));
     }
     Ok(value)

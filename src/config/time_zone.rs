@@ -51,7 +51,8 @@ pub(super) fn load_zone(name: &str) -> Result<ZoneOffsets, TimeZoneError> {
 fn list_transitions(rules: &TimeZone) -> Option<ZoneOffsets> {
     let offset_at = |at_s: i64| Some(rules.find_local_time_type(at_s).ok()?.ut_offset() / 60);
     let mut zone = ZoneOffsets { offset_minutes: offset_at(FROM_S)?, transitions: Vec::new() };
-    let (mut at_s, mut offset) = (FROM_S, zone.offset_minutes);
+    let mut at_s = FROM_S;
+    let mut offset = zone.offset_minutes;
     while at_s < UNTIL_S {
         let mut next_s = at_s + STEP_S;
         // A file without a rule for later years ends early.
@@ -89,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_window_follows_the_local_clock_through_daylight_saving() {
-        let (night, short) = ("from: 01:00, to: 04:00", "from: 02:15, to: 02:45");
+        let night = "from: 01:00, to: 04:00";
+        let short = "from: 02:15, to: 02:45";
         for (hours, zone, at, expected) in [
             (night, "Europe/Berlin", "2027-01-03T00:00", Some(180)),
             (night, "Europe/Berlin", "2027-07-03T23:00", Some(180)),

@@ -25,14 +25,17 @@ impl Config {
 
 /// Warns once per pair of clusters that probe the same server.
 fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
-    let (mut owners, mut pairs, mut messages) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+    let mut owners = BTreeMap::new();
+    let mut pairs = BTreeSet::new();
+    let mut messages = Vec::new();
     for cluster in clusters {
         let ports = [cluster.ports.apiserver, cluster.ports.etcd];
         let servers = |node: &NodeConfig| ports.map(|port| SocketAddr::new(node.address, port));
         for server in
             cluster.vip.iter().filter_map(VipConfig::socket_addr).chain(cluster.nodes.iter().flat_map(servers))
         {
-            let (name, owner) = (&cluster.name, *owners.entry(server).or_insert(&cluster.name));
+            let name = &cluster.name;
+            let owner = *owners.entry(server).or_insert(&cluster.name);
             if owner != name && pairs.insert((owner, name)) {
                 messages.push(format!(
                     "{owner} and {name} both ask {server}, which can belong to only one of them. Correct the address, \

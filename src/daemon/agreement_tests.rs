@@ -55,7 +55,9 @@ impl EnginePorts for CapturingPorts {
 
 fn test_cluster() -> WatchedCluster {
     let numbered = |prefix: &str| (1..=3).map(|number| format!("{prefix}{number}")).collect();
-    let (nodes, addresses, vip) = (numbered("cp"), numbered("192.0.2."), Some("192.0.2.100:6443".to_owned()));
+    let nodes = numbered("cp");
+    let addresses = numbered("192.0.2.");
+    let vip = Some("192.0.2.100:6443".to_owned());
     WatchedCluster { name: CLUSTER.to_owned(), nodes, addresses, vip, talos: true, ..WatchedCluster::default() }
 }
 
@@ -76,12 +78,16 @@ fn simulate(
     }
     let settled = HubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..HubSettings::default() };
     let clock_at = |mono: MonotonicTime| ClockReading { mono, wall: START_TIME.after(mono.since(MonotonicTime(0))) };
-    let (first_fault, mut next_second) = (MonotonicTime(0) + QUIET_PERIOD, MonotonicTime(10_000));
+    let first_fault = MonotonicTime(0) + QUIET_PERIOD;
+    let mut next_second = MonotonicTime(10_000);
     let mut world = SimulatedWorld::new(&settings, story.build_model(1), 1);
     let mut driver =
         EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingPorts::default());
-    let (mut cues, mut wake, mut served_for) = (story.events.iter().peekable(), None, 0);
-    let (mut rows, mut seconds) = (Vec::<NewRecord>::new(), Vec::new());
+    let mut cues = story.events.iter().peekable();
+    let mut wake = None;
+    let mut served_for = 0;
+    let mut rows = Vec::<NewRecord>::new();
+    let mut seconds = Vec::new();
     let mut now = clock_at(next_second);
     loop {
         now = clock_at(
@@ -142,7 +148,8 @@ fn html_text(page: &str) -> String {
 /// Asserts that the terminal, the dashboard and the journal give the same headline and cells.
 fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson, context: &str) {
     let render = |state| collapse_whitespace(&status_screen::render_status(state, &[], "defib", usize::MAX).join("\n"));
-    let (with_daemon, without_daemon) = (render(live), render(from_journal));
+    let with_daemon = render(live);
+    let without_daemon = render(from_journal);
     let page = collapse_whitespace(&html_text(&crate::web::page_of_state(&test_cluster(), live)));
     let level = live.headline.state;
     let (shown_level, title, sentence) = live.headline.summary();
@@ -188,7 +195,8 @@ fn assert_report_agrees(
     context: &str,
 ) {
     let Some(incident) = status.worst_incident() else { return };
-    let (watched, harmless) = (test_cluster(), BTreeSet::new());
+    let watched = test_cluster();
+    let harmless = BTreeSet::new();
     let source = postmortem::PostmortemInput {
         context: watched.text_context(mode),
         incident: &incident.id,
@@ -202,7 +210,8 @@ fn assert_report_agrees(
     };
     // The journal gets an incident after five seconds.
     let Some(report) = postmortem::build_postmortem(source) else { return };
-    let (level, root) = (HealthLevel::from_status(status), status.root_cause().map(FindingKeyJson::from));
+    let level = HealthLevel::from_status(status);
+    let root = status.root_cause().map(FindingKeyJson::from);
     assert!(report.worst_level >= level || report.ended_ms.is_some(), "{context}: {level} is not in {report:#?}");
     let has_report_root = |row: &RecordRow| matches!(&row.body, RecordBody::State(state) if state.root.as_ref().map(FindingKeyJson::from) == report.root);
     let past_its_worst = level < report.worst_level && rows.iter().any(has_report_root);
@@ -213,8 +222,12 @@ fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Play
     let (rows, seconds) = simulate(story, mode, playbooks);
     let watched = test_cluster();
     let cluster_info = watched.text_context(mode);
-    let (mut history, mut thread, mut consumed) = (JournalHistory::default(), NotificationThread::default(), 0);
-    let (mut live, mut written, mut reported) = (api::build_cluster_state(StateContext::default(), None), None, None);
+    let mut history = JournalHistory::default();
+    let mut thread = NotificationThread::default();
+    let mut consumed = 0;
+    let mut live = api::build_cluster_state(StateContext::default(), None);
+    let mut written = None;
+    let mut reported = None;
     for (now, mut status, row_count) in seconds {
         let context = format!("{} in mode {mode} at {:?}", story.name, now.mono.since(MonotonicTime(0) + QUIET_PERIOD));
         let at = i64::try_from(now.mono.0).unwrap();
@@ -233,8 +246,8 @@ fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Play
             assert_report_agrees(&rows[..row_count], &status, (mode, now), &context);
         }
         (status.decisions, status.run) = (Vec::new(), None);
-        let (headline, root) =
-            (api::build_headline(cluster_info, Some(&status)), status.root_cause().map(FindingKeyJson::from));
+        let headline = api::build_headline(cluster_info, Some(&status));
+        let root = status.root_cause().map(FindingKeyJson::from);
         assert_eq!(
             (headline.state.name(), &root),
             (&*shown.state, &shown.root.as_ref().map(FindingKeyJson::from)),

@@ -29,8 +29,9 @@ pub(super) fn spawn_log_thread(
 ) -> Result<Option<RuntimeThread>, DaemonError> {
     let first = Arc::clone(&loaded.borrow());
     let Some(logs) = first.config.logs else { return Ok(None) };
-    let (log_dir, senders, hub) =
-        (LogDirectory::in_journal_dir(&first.config.journal_dir), SenderRegistry::default(), Arc::clone(hub));
+    let log_dir = LogDirectory::in_journal_dir(&first.config.journal_dir);
+    let senders = SenderRegistry::default();
+    let hub = Arc::clone(hub);
     update_senders(&senders, &first.config, &hub);
     let work = async move {
         let mut revision = 0;
@@ -57,7 +58,8 @@ async fn archive_until_rename(
     senders: &SenderRegistry,
     mut archiver: IncidentLogArchiver,
 ) -> Option<Vec<SuccessorsBody>> {
-    let (mut failed, mut current) = (false, Arc::clone(&loaded.borrow()));
+    let mut failed = false;
+    let mut current = Arc::clone(&loaded.borrow());
     loop {
         if let Ok(changed) = tokio::time::timeout(REFRESH_INTERVAL, loaded.changed()).await {
             changed.ok()?;

@@ -263,7 +263,9 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
         for record in &rows.records {
             self.broadcast(record);
         }
-        let (ack_tx, cluster, id) = (self.ack_tx.clone(), batch.cluster, batch.id);
+        let ack_tx = self.ack_tx.clone();
+        let cluster = batch.cluster;
+        let id = batch.id;
         let acknowledge = move |result: Result<(), String>| {
             if ack_tx.try_send(EngineEvent::BatchStored { cluster, batch: id, result }).is_err() {
                 tracing::error!("the loop takes no answer of the journal: it has ended or is stuck");

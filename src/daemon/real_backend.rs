@@ -199,7 +199,8 @@ mod tests {
             let nodes = format!("nodes: [{{ name: cp1, address: 127.0.0.{host} }}]");
             format!("  - {{ name: {name}, arm: [], {nodes}, ports: {{ apiserver: {port}, etcd: {port} }} }}\n")
         };
-        let (cluster_a, cluster_b) = (cluster("a", 1, a), cluster("b", 2, b));
+        let cluster_a = cluster("a", 1, a);
+        let cluster_b = cluster("b", 2, b);
         let first = format!("canaries: [\"127.0.0.3:{canary}\"]\nclusters:\n{cluster_a}{cluster_b}");
         let config = |text: &str| ParsedConfig::new(&dir.path().join("defib.yaml"), text).finish().unwrap();
         for (from, to, unchanged) in [

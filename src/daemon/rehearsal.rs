@@ -170,12 +170,15 @@ pub async fn run_rehearsal(
     };
     let program = AssembledDaemon::new(parts, |_| Ok(SimulatedBackend::default()))?;
     let AssembledDaemon { hub, mut commands, mut journal_acks, mut driver, _servers: _served, .. } = program;
-    let (receivers, journal_dir) = (rehearsal.notify.clone(), rehearsal.journal.clone());
+    let receivers = rehearsal.notify.clone();
+    let journal_dir = rehearsal.journal.clone();
     let receivers = (!receivers.is_empty()).then(|| tokio::sync::watch::channel(receivers).1);
     let notifier = receivers.map(|receivers| tokio::spawn(notify::run(receivers, hub, weak_journal, journal_dir)));
     let mut world = SimulatedWorld::new(settings, story.build_model(*seed), *seed);
     let mut progress = RehearsalProgress::new(&rehearsal);
-    let (mut wake, mut acks_received, mut pending) = (Some(DAEMON_START), 0, Vec::new());
+    let mut wake = Some(DAEMON_START);
+    let mut acks_received = 0;
+    let mut pending = Vec::new();
     let mut pause_file_at = DAEMON_START;
     let signal = loop {
         let next = [world.next_event_at(), wake, progress.next_cue()].into_iter().flatten().min();

@@ -205,7 +205,8 @@ impl ConfigManager {
         driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
         clock: Clock,
     ) -> Result<(), Vec<String>> {
-        let (old, LoadedConfig { config, playbooks }) = (Arc::clone(&self.current.borrow()), &loaded);
+        let old = Arc::clone(&self.current.borrow());
+        let LoadedConfig { config, playbooks } = &loaded;
         let old = &old.config;
         let settings = compose::engine_settings(config, playbooks.clone());
         let is_unmoved = |before: &&ClusterConfig| {
@@ -269,7 +270,8 @@ impl NotifierThread {
     /// Starts the thread if this configuration is the first that needs it. The thread has no receivers yet.
     fn start_if_needed(&mut self, config: &Config) -> std::io::Result<()> {
         if self.is_daemon && self.thread.is_none() && !config.receivers.is_empty() {
-            let (hub, journal) = (Arc::clone(&self.hub), self.journal.clone());
+            let hub = Arc::clone(&self.hub);
+            let journal = self.journal.clone();
             let task = notify::run(self.receivers.subscribe(), hub, journal, config.journal_dir.clone());
             self.thread = Some(RuntimeThread::start("notify", task)?);
         }

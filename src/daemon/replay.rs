@@ -94,7 +94,8 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
     let header = &recording.header;
     let turns = group_by_turn(&recording.lines);
     let mut player = ReplayEngine::new(header, changed);
-    let (until, skipped_guard) = (header.begins_at, changed.guards.disabled_guard());
+    let until = header.begins_at;
+    let skipped_guard = changed.guards.disabled_guard();
     let mut result = ReplayResult {
         turns: 0,
         until,
@@ -366,12 +367,14 @@ fn compare_actions(
     (recorded_log, replayed_log): (&mut EngineOutputLog, &mut EngineOutputLog),
     in_incident: bool,
 ) -> Option<(Option<RecordedIntent>, Option<RecordedIntent>)> {
-    let (recorded, replayed) = (std::mem::take(&mut recorded_log.actions), std::mem::take(&mut replayed_log.actions));
+    let recorded = std::mem::take(&mut recorded_log.actions);
+    let replayed = std::mem::take(&mut replayed_log.actions);
     if !in_incident {
         return None;
     }
     for index in 0..recorded.len().max(replayed.len()) {
-        let (expected, actual) = (recorded.get(index), replayed.get(index));
+        let expected = recorded.get(index);
+        let actual = replayed.get(index);
         let key = |action: &RecordedIntent| (action.playbook.clone(), action.node.clone(), action.action.clone());
         if expected.map(key) != actual.map(key) {
             return Some((expected.cloned(), actual.cloned()));
@@ -387,12 +390,14 @@ fn compare_rows(
     (recorded_log, replayed_log): (&mut EngineOutputLog, &mut EngineOutputLog),
     in_incident: bool,
 ) {
-    let (recorded, replayed) = (std::mem::take(&mut recorded_log.rows), std::mem::take(&mut replayed_log.rows));
+    let recorded = std::mem::take(&mut recorded_log.rows);
+    let replayed = std::mem::take(&mut replayed_log.rows);
     if !in_incident || result.row_diff.is_some() {
         return;
     }
     for index in 0..recorded.len().max(replayed.len()) {
-        let (expected, actual) = (recorded.get(index), replayed.get(index));
+        let expected = recorded.get(index);
+        let actual = replayed.get(index);
         if expected != actual {
             result.row_diff = Some(RecordDiff { at, recorded: expected.cloned(), replayed: actual.cloned() });
             return;

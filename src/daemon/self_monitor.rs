@@ -35,7 +35,8 @@ pub(super) async fn write_heartbeats(journal: PathBuf) {
 
 /// Sends health reports until the main loop exits.
 pub(super) async fn report_observer_health(journal: PathBuf, clock: Clock, events: mpsc::Sender<EngineEvent>) {
-    let (mut last_sent, mut late) = (None, Duration::ZERO);
+    let mut last_sent = None;
+    let mut late = Duration::ZERO;
     let mut pending_check = None;
     loop {
         let dir = journal.clone();

@@ -28,7 +28,8 @@ pub(super) fn start_servers(
 ) -> Result<ServerThreads, DaemonError> {
     let mut threads = Vec::new();
     let login_tokens = listening.as_ref().map(|listening| Arc::clone(&listening.logins));
-    let (socket_hub, journal_dir) = (Arc::clone(hub), journal.to_owned());
+    let socket_hub = Arc::clone(hub);
+    let journal_dir = journal.to_owned();
     match ControlSocket::bind(journal) {
         Ok(socket) => threads.push(spawn_server("socket", socket.serve(socket_hub, login_tokens))?),
         Err(source) if listening.is_none() => {

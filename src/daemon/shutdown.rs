@@ -78,7 +78,8 @@ pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
         if kind == SignalKind::hangup() && is_ignored(&status, kind) {
             continue;
         }
-        let (mut stream, signal_tx) = (signal(kind).map_err(DaemonError::Signals)?, signal_tx.clone());
+        let mut stream = signal(kind).map_err(DaemonError::Signals)?;
+        let signal_tx = signal_tx.clone();
         tokio::spawn(async move { while stream.recv().await.is_some() && signal_tx.send(name).await.is_ok() {} });
     }
     Ok(signals)
@@ -102,7 +103,8 @@ pub(super) async fn drain_in_flight(
     signals: &mut SignalReceiver,
     mut announce: impl FnMut(String),
 ) -> ShutdownOutcomes {
-    let (mut outcomes, started) = (ShutdownOutcomes::default(), Instant::now());
+    let mut outcomes = ShutdownOutcomes::default();
+    let started = Instant::now();
     in_flight.list().iter().for_each(|pending| announce(waiting_message(pending)));
     loop {
         tokio::select! {

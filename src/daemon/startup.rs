@@ -52,7 +52,8 @@ impl DaemonStartup {
     ) -> DaemonStartup {
         let mut constraints = ConstraintStore::new(saved, known, clock.now());
         let (successors, machines_batch) = constraints.apply_config(config, clock.now());
-        let (interrupted, unfinished_runs) = (Vec::new(), Vec::new());
+        let interrupted = Vec::new();
+        let unfinished_runs = Vec::new();
         DaemonStartup {
             clock,
             journal,
@@ -77,7 +78,9 @@ impl DaemonStartup {
         let saved = restore::load_saved_state(&opened, boot.as_ref());
         let OpenedJournal { journal, memory, .. } = opened;
         for intent in &memory.interrupted {
-            let (step, action, node) = (&intent.step, &intent.action, &intent.node);
+            let step = &intent.step;
+            let action = &intent.action;
+            let node = &intent.node;
             tracing::warn!(step, action, node, "interrupted: unknown, and spent");
         }
         let damaged = memory.describe_damage();

@@ -62,7 +62,8 @@ impl UptimeCounter {
             return;
         }
         let elapsed = i64::try_from(elapsed.as_millis()).unwrap_or_default();
-        let (day, today) = (now.wall.0.div_euclid(DAY_MS), now.wall.0.rem_euclid(DAY_MS).min(elapsed));
+        let day = now.wall.0.div_euclid(DAY_MS);
+        let today = now.wall.0.rem_euclid(DAY_MS).min(elapsed);
         for (day, ms) in [(day - 1, elapsed - today), (day, today)].into_iter().filter(|(_, ms)| *ms > 0) {
             let (watched, outage) = self.totals.entry((cluster.clone(), day)).or_default();
             *watched += ms;
@@ -84,7 +85,8 @@ mod tests {
             mono: MonotonicTime(u64::from(s) * 1_000),
             wall: UnixMs(DAY_MS + (i64::from(s) - 45) * 1_000),
         };
-        let (mut uptime, prod) = (UptimeCounter::default(), "prod".to_owned());
+        let mut uptime = UptimeCounter::default();
+        let prod = "prod".to_owned();
         let take = |uptime: &mut UptimeCounter, s, still_watched| -> Vec<_> {
             uptime
                 .flush(at(s), |_| still_watched)

@@ -78,7 +78,8 @@ mod tests {
     fn exit_is_kept_until_ready_pod_change_or_one_hour() {
         let node = "cp1".to_owned();
         let observation = |at_s: u64, facts: ProbeData| {
-            let (target, at) = (ProbeTarget::Node("prod".to_owned(), node.clone()), MonotonicTime(at_s * 1_000));
+            let target = ProbeTarget::Node("prod".to_owned(), node.clone());
+            let at = MonotonicTime(at_s * 1_000);
             let kind = ProbeKind::TalosKubeletLog;
             Observation {
                 target,

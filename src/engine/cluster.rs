@@ -536,7 +536,8 @@ impl ClusterEngine {
             return Arc::clone(&self.status.limits);
         }
         let limited = self.policy.playbooks.iter().filter(|playbook| !playbook.is_read_only());
-        let (id, nodes) = (&self.id, &self.settings.nodes);
+        let id = &self.id;
+        let nodes = &self.settings.nodes;
         let uses = |playbook: &Arc<Playbook>| {
             self.history.ledger.limit_usages(id, nodes, &playbook.name, &playbook.limits, now)
         };

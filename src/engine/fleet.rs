@@ -226,7 +226,8 @@ impl FleetEngine {
     /// Returns the network checks that were not probed recently. When a target stops responding, defib's own network
     /// may be down.
     fn due_network_checks(&mut self, now: ClockReading) -> Vec<(ProbeTarget, ProbeKind)> {
-        let (checks, budget) = (&self.network_checks, &mut self.probe_budget);
+        let checks = &self.network_checks;
+        let budget = &mut self.probe_budget;
         let stale = checks.iter().filter(|(_, latest)| {
             budget.try_acquire_if_stale(latest.as_ref().map(|observation| observation.sent_at), now.mono)
         });
@@ -360,7 +361,8 @@ impl ClusterSlots {
     fn update<T>(&mut self, index: usize, mutate: impl FnOnce(&mut ClusterEngine) -> T) -> T {
         let cluster = &mut self.clusters[index];
         let result = mutate(cluster);
-        let (wake_at, previous) = (cluster.wake_at(), self.wake_at[index]);
+        let wake_at = cluster.wake_at();
+        let previous = self.wake_at[index];
         if wake_at != previous {
             self.wake_queue.remove(&(previous, index));
             self.wake_queue.insert((wake_at, index));
@@ -453,7 +455,9 @@ impl ReplyAggregator {
 
 /// Merges several replies into one. One refusal makes it a refusal; otherwise one success makes it a success.
 fn merge_replies(replies: Vec<CommandReply>) -> CommandReply {
-    let (mut refused, mut done, mut nothing) = (Vec::new(), Vec::new(), Vec::new());
+    let mut refused = Vec::new();
+    let mut done = Vec::new();
+    let mut nothing = Vec::new();
     for reply in replies {
         match reply {
             CommandReply::Refused(text) => refused.push(text),
@@ -476,7 +480,8 @@ mod tests {
 
     #[test]
     fn last_response_of_other_clusters_matches_a_full_scan() {
-        let (mut responses, mut by_cluster) = (LastResponses::default(), BTreeMap::new());
+        let mut responses = LastResponses::default();
+        let mut by_cluster = BTreeMap::new();
         let mut rng_state = 1_u64;
         for now in 1..2_000 {
             rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -384,12 +384,15 @@ impl IncidentTracker {
             let persists = open.findings.iter().any(&may_persist);
             let unverifiable = IncidentState::Unverifiable;
             if !persists {
-                let (state, findings) = (IncidentState::Closed, Vec::new());
+                let state = IncidentState::Closed;
+                let findings = Vec::new();
                 let text = "over: nothing of it is seen since defib restarted".to_owned();
                 records.push(JournalRecord::Incident { incident: open.id.clone(), state, root: None, findings, text });
             } else if state_of(&open.id, &open.findings) == unverifiable && self.unverifiable.insert(open.id.clone()) {
-                let (incident, findings) = (open.id.clone(), open.findings.iter().cloned().collect());
-                let (root, text) = (Some(open.root.clone()), UNVERIFIABLE_MESSAGE.to_owned());
+                let incident = open.id.clone();
+                let findings = open.findings.iter().cloned().collect();
+                let root = Some(open.root.clone());
+                let text = UNVERIFIABLE_MESSAGE.to_owned();
                 records.push(JournalRecord::Incident { incident, state: unverifiable, root, findings, text });
             }
             persists
@@ -399,7 +402,8 @@ impl IncidentTracker {
 
 impl TrackedIncident {
     fn new(id: String, root: FindingKey, after: Option<&str>, now: MonotonicTime) -> TrackedIncident {
-        let (findings, state) = (BTreeSet::new(), IncidentState::Open);
+        let findings = BTreeSet::new();
+        let state = IncidentState::Open;
         TrackedIncident {
             current: Incident { id, opened_at: now, root, findings, state, open_count: 1, first_opened_at: now },
             written: None,
@@ -647,7 +651,8 @@ mod tests {
     #[test]
     fn finding_after_a_step_opens_a_separate_incident() {
         let mut harness = IncidentHarness::default();
-        let (before, down) = ("etcd-quorum-lost", "apiserver-down cp1");
+        let before = "etcd-quorum-lost";
+        let down = "apiserver-down cp1";
         harness.advance(10, &[before, down]);
         harness.step_since_s = Some(harness.now_s);
         let new = [before, down, "apiserver-down cp2"];

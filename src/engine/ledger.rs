@@ -526,7 +526,8 @@ impl ActionLedger {
             ));
         }
         if exhausted {
-            let (times, within) = (EXHAUSTION_RUNS, EXHAUSTION_WINDOW);
+            let times = EXHAUSTION_RUNS;
+            let within = EXHAUSTION_WINDOW;
             blockers.push(reason!(
                 "it ran {times} times on {node} within {within} without a lasting cure",
                 times,
@@ -635,7 +636,9 @@ impl SlidingWindow {
 
     /// Describes the usage of the limit of `scope`.
     fn describe(&self, scope: &str) -> ReasonMessage {
-        let (used, limit, window) = (self.used, u64::from(self.limit.count), self.limit.window);
+        let used = self.used;
+        let limit = u64::from(self.limit.count);
+        let window = self.limit.window;
         reason!("{by}: {used} of {limit} runs in {window}", by = scope, used, limit, window)
     }
 }

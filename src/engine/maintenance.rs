@@ -48,8 +48,8 @@ impl MaintenanceWindow {
         [today, today - 1].into_iter().find_map(|day| {
             let weekday = usize::try_from((day + EPOCH_WEEKDAY).rem_euclid(7)).ok()?;
             let from_ms = day * DAY_MS + ms(self.start);
-            let ((begins_ms, _), (_, ends_ms)) =
-                (self.local_to_utc(from_ms), self.local_to_utc(from_ms + ms(self.length)));
+            let (begins_ms, _) = self.local_to_utc(from_ms);
+            let (_, ends_ms) = self.local_to_utc(from_ms + ms(self.length));
             let is_active = self.days.get(weekday).copied().unwrap_or(false) && (begins_ms..ends_ms).contains(&now_ms);
             is_active.then(|| Duration::from_millis(ends_ms.abs_diff(now_ms)))
         })

@@ -57,7 +57,8 @@ mod tests {
     use crate::observation::{APISERVER, CrashLoopBackOff, PodContainer, ProbeKind, ProbePath};
 
     fn observation(at_s: u64, facts: ProbeData) -> Observation {
-        let (target, at) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), MonotonicTime(at_s * 1_000));
+        let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
+        let at = MonotonicTime(at_s * 1_000);
         let kind = ProbeKind::TalosKubeletLog;
         Observation {
             target,

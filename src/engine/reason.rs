@@ -256,10 +256,12 @@ pub(crate) use reason;
 
 /// Whether every name in braces is one of `names`.
 pub(crate) const fn uses_only_names(template: &str, names: &[&str]) -> bool {
-    let (template, mut offset) = (template.as_bytes(), 0);
+    let template = template.as_bytes();
+    let mut offset = 0;
     while offset < template.len() {
         if template[offset] == b'{' {
-            let (mut known, mut index) = (false, 0);
+            let mut known = false;
+            let mut index = 0;
             while index < names.len() {
                 known = known || is_placeholder_at(template, offset + 1, names[index].as_bytes());
                 index += 1;
@@ -291,7 +293,8 @@ mod tests {
 
     #[test]
     fn values_stay_separate_until_the_message_is_rendered() {
-        let (node, age) = ("cp1", Duration::from_secs(160));
+        let node = "cp1";
+        let age = Duration::from_secs(160);
         let cause = UnknownReason::NotConfigured(ProbeKind::EtcdStatus).on_node(&"cp2".to_owned());
         let reason =
             reason!("{node} booted {age} ago ({why}), {left} left", node, age, left = 3_usize, why = cause.clone());

@@ -68,7 +68,8 @@ fn required_probes(context: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> 
 }
 
 fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, node) = (&context.view, context.target_node);
+    let view = &context.view;
+    let node = context.target_node;
     let run = context.playbook.repairs.as_deref().unwrap_or_default();
     let Some(restart) =
         context.ledger.interrupted_restart(view.cluster, node, context.now).filter(|restart| restart.run == run)
@@ -184,7 +185,8 @@ mod tests {
         ran_ago_s: u64,
         uptime_s: u64,
     ) -> (bool, Result<(), String>) {
-        let (cluster, node) = ("prod".to_owned(), "cp1".to_owned());
+        let cluster = "prod".to_owned();
+        let node = "cp1".to_owned();
         let sources = [ProbeKind::TalosServices, ProbeKind::TalosMachine];
         let settings =
             ClusterSettings { nodes: vec![node.clone()], enabled_probes: sources.into(), ..ClusterSettings::default() };
@@ -203,7 +205,8 @@ mod tests {
         let machine = TalosMachine { boot_time_s, ..TalosMachine::default() };
         let facts = [ProbeData::TalosServices(services), ProbeData::TalosMachine(Box::new(machine))];
         for (kind, facts) in sources.into_iter().zip(facts) {
-            let (target, at) = (ProbeTarget::Node(cluster.clone(), node.clone()), NOW.mono);
+            let target = ProbeTarget::Node(cluster.clone(), node.clone());
+            let at = NOW.mono;
             store.observe(Observation {
                 target,
                 path: ProbePath::Talos,

@@ -160,7 +160,8 @@ fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Resu
     let Some((newer, (newer_index, reported_at))) = newer.and_then(|copy| Some((copy, copy.last_index?))) else {
         return Ok(best.node.clone());
     };
-    let (node, ago) = (&newer.node, HumanDuration(view.wall.since(reported_at)));
+    let node = &newer.node;
+    let ago = HumanDuration(view.wall.since(reported_at));
     let comparison = index(best).map_or_else(String::new, |index| format!(" against {index} of {}", best.node));
     Err(format!("the data of {node} cannot be read, and was newer {ago} ago: index {newer_index}{comparison}"))
 }

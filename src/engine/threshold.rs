@@ -155,7 +155,8 @@ impl ThresholdOverrides {
                 ThresholdConstraint::AtMost(bound) => (bound, true),
                 ThresholdConstraint::AtLeast(bound) => (bound, false),
             };
-            let (value, bound_value) = (self.value(threshold), self.value(bound));
+            let value = self.value(threshold);
+            let bound_value = self.value(bound);
             (if at_most { value > bound_value } else { value < bound_value }).then_some(ThresholdOrderError {
                 threshold,
                 bound,

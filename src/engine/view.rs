@@ -174,7 +174,8 @@ impl<'a> ClusterView<'a> {
     /// no node reports it. Every member reports the alarms of all members.
     #[must_use]
     pub fn alarm(&self, alarm: &str) -> Option<String> {
-        let (mut members, mut reported_by) = (BTreeSet::new(), Vec::new());
+        let mut members = BTreeSet::new();
+        let mut reported_by = Vec::new();
         for node in self.nodes() {
             let Ok(status) = self.get::<EtcdStatus>(node) else { continue };
             let names: Vec<String> = status.alarmed_members(alarm).map(|id| self.member_name(id)).collect();

@@ -193,7 +193,8 @@ impl EtcdWindow<'_> {
 impl SampleWindows {
     /// Records one observation. The caller must pass observations in order.
     pub fn observe(&mut self, observation: &Observation) {
-        let (at, is_balanced) = (observation.finished_at, matches!(observation.path, ProbePath::LoadBalancer(_)));
+        let at = observation.finished_at;
+        let is_balanced = matches!(observation.path, ProbePath::LoadBalancer(_));
         self.observe_endpoint(observation, is_balanced);
         self.observe_readiness(observation);
         let facts = match &observation.outcome {
@@ -489,7 +490,8 @@ mod tests {
 
     fn feed(windows: &mut SampleWindows, at_s: u64, kind: ProbeKind, facts: ProbeData) {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
-        let (sent, at) = (MonotonicTime(at_s * 1_000), MonotonicTime(at_s * 1_000));
+        let sent = MonotonicTime(at_s * 1_000);
+        let at = MonotonicTime(at_s * 1_000);
         windows.observe(&Observation {
             target,
             path: ProbePath::Direct,
@@ -515,7 +517,8 @@ mod tests {
 
     #[test]
     fn window_needs_two_scrapes_and_spans_at_most_a_minute() {
-        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+        let mut windows = SampleWindows::default();
+        let node = "cp1".to_owned();
         scrape(&mut windows, 0, 10.0, 1.0);
         assert!(windows.etcd(&node).is_none());
         for at_s in 1..=30 {
@@ -529,9 +532,11 @@ mod tests {
     #[test]
     fn received_bytes_require_leadership_for_whole_window() {
         let received = |leadership: [bool; 2], bytes: [&[(u64, f64)]; 2], from: u64| {
-            let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+            let mut windows = SampleWindows::default();
+            let node = "cp1".to_owned();
             for (at_s, (leads, bytes)) in [0, 10].into_iter().zip(leadership.into_iter().zip(bytes)) {
-                let (is_leader, received_bytes) = (Some(leads), bytes.to_vec());
+                let is_leader = Some(leads);
+                let received_bytes = bytes.to_vec();
                 let metrics = EtcdMetrics { is_leader, received_bytes, ..EtcdMetrics::default() };
                 feed(&mut windows, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
             }
@@ -559,7 +564,8 @@ mod tests {
 
     #[test]
     fn counter_reset_with_same_boot_time_is_not_a_boot() {
-        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+        let mut windows = SampleWindows::default();
+        let node = "cp1".to_owned();
         for (at_s, steal_s, boot_time_s, boots) in [(0, 90.0, 500, 0), (10, 50.0, 500, 0), (20, 1.0, 900, 1)] {
             let cpu = CpuTimes { steal_s, ..CpuTimes::default() };
             let machine = TalosMachine { cpu, boot_time_s, ..TalosMachine::default() };
@@ -570,7 +576,8 @@ mod tests {
 
     #[test]
     fn computes_steal_share_and_counts_boots() {
-        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+        let mut windows = SampleWindows::default();
+        let node = "cp1".to_owned();
         sample_cpu(&mut windows, 0, 100.0, 50.0);
         assert_eq!(windows.steal_percent(&node), None);
         sample_cpu(&mut windows, 10, 106.0, 54.0);
@@ -581,7 +588,8 @@ mod tests {
 
     #[test]
     fn steal_is_counted_over_half_a_minute() {
-        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+        let mut windows = SampleWindows::default();
+        let node = "cp1".to_owned();
         for at_s in 0..=12_u32 {
             let steal_s = f64::from(at_s.saturating_sub(6)) * 5.0;
             sample_cpu(&mut windows, u64::from(at_s) * 5, f64::from(at_s) * 5.0 - steal_s, steal_s);
@@ -591,11 +599,13 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_for_any_input() {
-        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+        let mut windows = SampleWindows::default();
+        let node = "cp1".to_owned();
         for at_ms in 0..1_000 {
             scrape(&mut windows, 0, f64::from(at_ms), 1.0);
             sample_cpu(&mut windows, 0, f64::from(1_000 - at_ms), 0.0);
-            let (name, id) = (APISERVER.to_owned(), at_ms.to_string());
+            let name = APISERVER.to_owned();
+            let id = at_ms.to_string();
             let container = PodContainer { name, id, running: true, ..PodContainer::default() };
             feed(&mut windows, 0, ProbeKind::TalosContainers, ProbeData::TalosContainers(vec![container]));
         }

@@ -23,7 +23,9 @@ pub struct ChangedBody {
 
 impl From<&observation::ClusterChange> for ChangedBody {
     fn from(change: &observation::ClusterChange) -> ChangedBody {
-        let (kind, node, text) = (change.kind.name().to_owned(), change.node.clone(), change.text.clone());
+        let kind = change.kind.name().to_owned();
+        let node = change.node.clone();
+        let text = change.text.clone();
         ChangedBody { kind, node, earliest_ms: change.earliest.0, latest_ms: change.latest.0, text }
     }
 }
@@ -32,7 +34,9 @@ impl ChangedBody {
     /// Converts to the engine's type; `None` if this version does not know the kind.
     #[must_use]
     pub fn to_cluster_change(&self) -> Option<observation::ClusterChange> {
-        let (kind, node, text) = (ChangeKind::from_name(&self.kind)?, self.node.clone(), self.text.clone());
+        let kind = ChangeKind::from_name(&self.kind)?;
+        let node = self.node.clone();
+        let text = self.text.clone();
         Some(observation::ClusterChange {
             kind,
             node,

@@ -84,7 +84,9 @@ impl HighWaterMark {
         let inode =
             |dir: &Path| fs::metadata(dir.join(JOURNAL_FILE)).ok().map(|metadata| (metadata.dev(), metadata.ino()));
         let old = self.legacy_dir.as_ref()?;
-        let (differs, old, new) = (inode(old)? != inode(dir)?, old.display(), dir.display());
+        let differs = inode(old)? != inode(dir)?;
+        let old = old.display();
+        let new = dir.display();
         differs.then(|| {
             format!(
                 "there are two journals. defib uses {new}, so the pauses, limits and stops in {old} do not bind. If \

@@ -76,9 +76,12 @@ pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&B
             busiest_guest_id: neighbour,
             template_vars: values,
         } => {
-            let (FindingRef { finding, scope }, change, text) =
-                (finding_ref(key), condition_change(*opened), text.clone());
-            let (passes, vm, neighbour) = (*passes, *vm, *neighbour);
+            let FindingRef { finding, scope } = finding_ref(key);
+            let change = condition_change(*opened);
+            let text = text.clone();
+            let passes = *passes;
+            let vm = *vm;
+            let neighbour = *neighbour;
             RecordBody::Finding(body::FindingBody {
                 finding,
                 scope,

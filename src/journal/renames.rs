@@ -66,7 +66,9 @@ impl ClusterRenames {
     /// The names under which the rows of a cluster are stored, the newest first.
     #[must_use]
     pub fn stored_names(&self, cluster: &str) -> Vec<StoredName> {
-        let (mut names, mut name, mut before) = (Vec::new(), cluster, i64::MAX);
+        let mut names = Vec::new();
+        let mut name = cluster;
+        let mut before = i64::MAX;
         for RenameRow { seq, successors, .. } in self.0.iter().rev() {
             let earlier = successors.renamed.iter().find(|(_, to)| *to == name).map(|(from, _)| from);
             if earlier.is_some() || successors.renamed.contains_key(name) {

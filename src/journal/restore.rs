@@ -162,8 +162,8 @@ pub fn apply_record(saved: &mut SavedState, record: &NewRecord, now: Option<&Boo
         RecordBody::Incident(incident) => apply_incident(saved, cluster, incident),
         RecordBody::Run(run) => apply_run(saved, cluster, run),
         RecordBody::Finding(finding) if finding.change == ConditionChange::Cleared => {
-            let (cleared, unresolved) =
-                (parse_finding_key(&finding.finding, &finding.scope), saved.unresolved.get_mut(cluster));
+            let cleared = parse_finding_key(&finding.finding, &finding.scope);
+            let unresolved = saved.unresolved.get_mut(cluster);
             let (Some(cleared), Some(unresolved)) = (cleared, unresolved) else { return };
             for entry in unresolved.iter_mut() {
                 entry.findings.remove(&cleared);
@@ -234,8 +234,10 @@ fn apply_command(
     match (&command.command, &command.playbook, &command.node) {
         (CommandKind::Pause, ..) => {
             let until = command.until_ms.map(UnixMs);
-            let (by, reason) = (command.operator.clone(), command.reason.clone().unwrap_or_default());
-            let (kind, blocks_from) = (PauseKind::Command, ActionClass::Harmless);
+            let by = command.operator.clone();
+            let reason = command.reason.clone().unwrap_or_default();
+            let kind = PauseKind::Command;
+            let blocks_from = ActionClass::Harmless;
             let value = ClusterPause { kind, by, reason, since: at, until, blocks_from };
             let pause = TimestampedRow { value, at, age };
             if command.all_clusters != Some(false) {

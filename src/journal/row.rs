@@ -131,7 +131,8 @@ impl RecordRow {
     #[must_use]
     pub fn from_columns(seq: i64, at_ms: i64, cluster: &str, kind: &str, json: Value) -> RecordRow {
         let body = RecordBody::from_columns(kind, &json);
-        let (cluster, kind) = (cluster.to_owned(), kind.to_owned());
+        let cluster = cluster.to_owned();
+        let kind = kind.to_owned();
         RecordRow { seq, at_ms, cluster, kind, version: RECORD_VERSION, json, body }
     }
 }
@@ -221,6 +222,7 @@ pub(super) fn read_record(row: &Row<'_>) -> rusqlite::Result<Option<RecordRow>> 
     let version = u32::try_from(row.get::<_, i64>(4)?).ok().filter(|version| (1..=RECORD_VERSION).contains(version));
     let json = serde_json::from_str(&row.get::<_, String>(5)?).ok();
     let (Some(version), Some(json)) = (version, json) else { return Ok(None) };
-    let (cluster, kind): (String, String) = (row.get(2)?, row.get(3)?);
+    let cluster: String = row.get(2)?;
+    let kind: String = row.get(3)?;
     Ok(Some(RecordRow { version, ..RecordRow::from_columns(row.get(0)?, row.get(1)?, &cluster, &kind, json) }))
 }

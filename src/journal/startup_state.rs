@@ -167,7 +167,9 @@ fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Rou
 
 /// One record: cluster, time, kind and body. If damaged bytes are not valid text, the readable part counts.
 fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<NewRecord>> {
-    let (cluster, at_ms, kind) = (row::column_text(row, 0)?, row.get(1)?, row::column_text(row, 2)?);
+    let cluster = row::column_text(row, 0)?;
+    let at_ms = row.get(1)?;
+    let kind = row::column_text(row, 2)?;
     let json = serde_json::from_str(&row::column_text(row, 3)?).ok();
     Ok(json.map(|json| NewRecord { cluster, at_ms, body: RecordBody::from_columns(&kind, &json) }))
 }
@@ -176,7 +178,8 @@ fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<NewRecord>> {
 /// and is not decided here.
 fn load_intents(connection: &Connection) -> rusqlite::Result<(Vec<IntentRow>, UnreadableRows)> {
     let mut statement = connection.prepare(&format!("SELECT {INTENT_READ_COLUMNS} FROM intent ORDER BY rowid DESC"))?;
-    let (mut intents, mut damaged) = (Vec::new(), UnreadableRows::default());
+    let mut intents = Vec::new();
+    let mut damaged = UnreadableRows::default();
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let (intent, intact) = row::read_intent(row)?;
@@ -192,7 +195,8 @@ fn load_intents(connection: &Connection) -> rusqlite::Result<(Vec<IntentRow>, Un
 /// The damaged records.
 fn find_damaged_records(connection: &Connection) -> rusqlite::Result<UnreadableRows> {
     let mut statement = connection.prepare(&format!("SELECT {RECORD_READ_COLUMNS} FROM record ORDER BY seq DESC"))?;
-    let (mut damaged, mut rows) = (UnreadableRows::default(), statement.query([])?);
+    let mut damaged = UnreadableRows::default();
+    let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         if !row::is_record_intact(row)? {
             damaged.add(row.get("seq")?);

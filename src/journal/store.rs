@@ -231,7 +231,8 @@ fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqli
         .collect::<rusqlite::Result<Vec<(i64, IntentRow)>>>()?;
     let mut checksums = ChecksumWriter::for_intents(&transaction)?;
     for (rowid, intent) in &mut open_intents {
-        let (outcome, detail) = (IntentOutcome::Unknown, INTERRUPTED_DETAIL.to_owned());
+        let outcome = IntentOutcome::Unknown;
+        let detail = INTERRUPTED_DETAIL.to_owned();
         let ended = OutcomeRow { step: intent.step.clone(), outcome, detail, ended_at_ms: now.0 };
         writer::write_outcome(&transaction, *rowid, &ended, &mut checksums)?;
         intent.outcome = Some(ended.outcome);

@@ -154,7 +154,8 @@ pub fn find_successors(
     watched: &[KnownMachine],
     last_run: u64,
 ) -> (SuccessorsBody, Vec<KnownMachine>) {
-    let (before, after) = (group_by_cluster(known), group_by_cluster(watched));
+    let before = group_by_cluster(known);
+    let after = group_by_cluster(watched);
     let owners: BTreeMap<&String, &str> =
         watched.iter().filter_map(|machine| Some((machine.address.as_ref()?, &*machine.cluster))).collect();
     let certain = |(name, nodes): (&&str, &Vec<&KnownMachine>)| -> BTreeSet<&str> {
@@ -169,7 +170,8 @@ pub fn find_successors(
     let nodes_of = |name: &str| after.get(name).into_iter().flatten().copied();
     let matching = ClusterMatcher::new(&before, &after, &unexplained);
 
-    let (mut successors, mut absent) = (Vec::new(), Vec::new());
+    let mut successors = Vec::new();
+    let mut absent = Vec::new();
     for ((&from, nodes), certain) in before.iter().zip(&certain) {
         let is_possible = |to: &&str| {
             was_watched(from) || nodes_of(to).any(|current| nodes.iter().any(|earlier| earlier.is_same_node(current)))
@@ -208,8 +210,8 @@ pub fn find_successors(
     let absent =
         absent.into_iter().take(MAX_ABSENT_NODES).map(|(_, machine)| KnownMachine { watched: false, ..machine });
     let removed = before.keys().filter(|name| was_watched(name) && !after.contains_key(*name));
-    let (added, removed) =
-        (added.iter().map(ToString::to_string).collect(), removed.map(ToString::to_string).collect());
+    let added = added.iter().map(ToString::to_string).collect();
+    let removed = removed.map(ToString::to_string).collect();
     let renamed = matching.renamed(&owners);
     (
         SuccessorsBody { last_run, added, removed, successors, renamed },

@@ -51,7 +51,8 @@ impl SimulatedNode {
             Some(at) => {
                 // The free memory falls evenly to zero. Then the kernel kills the largest process.
                 let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
-                let (remaining, total) = (millis(at.since(now)), millis(self.time_to_oom()));
+                let remaining = millis(at.since(now));
+                let total = millis(self.time_to_oom());
                 SMALL_FREE_BYTES / total * remaining.min(total)
             }
         }

@@ -60,7 +60,8 @@ impl ClusterModel {
     }
 
     pub(super) fn etcd_metrics(&self, name: &NodeName, node: &SimulatedNode) -> EtcdMetrics {
-        let (fast, slow) = (node.counters.fast_writes, node.counters.slow_writes);
+        let fast = node.counters.fast_writes;
+        let slow = node.counters.slow_writes;
         // The bucket bounds of etcd: from 1 ms, doubling.
         let bounds = (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY]);
         let buckets = bounds.map(|bound| (bound, fast + if bound > 0.5 { slow } else { 0.0 })).collect();

@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn reports_each_change_once() {
-        let (mut model, mut observer) = (ClusterModel::healthy(3, VipMode::KubeVip, 1), ModelObserver::default());
+        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 1);
+        let mut observer = ModelObserver::default();
         model.advance(MonotonicTime(20_000));
         assert!(observer.poll(&model).is_empty() && observer.poll(&model).is_empty());
         for number in 1..=2 {

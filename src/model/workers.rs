@@ -42,7 +42,8 @@ impl ClusterModel {
 
     pub(crate) fn workers(&self) -> WorkerPool {
         let FlappingWorker { changes, changed_at: changed, small } = self.flapping_worker;
-        let (lost, changed_ago) = (self.flapping_worker.is_lost(), self.now.since(changed));
+        let lost = self.flapping_worker.is_lost();
+        let changed_ago = self.now.since(changed);
         let ago = if lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
         let kill = OomKill { process: "kubelet".to_owned(), age: ago, ..OomKill::default() };
         let machine = WorkerMachine {
@@ -52,7 +53,8 @@ impl ClusterModel {
             oom_kills: small.then_some(kill).into_iter().collect(),
             status_versions: Some((STATUS_VERSION, STATUS_VERSION + changes)),
         };
-        let (name, address) = ("worker1".to_owned(), Some("192.0.2.21".to_owned()));
+        let name = "worker1".to_owned();
+        let address = Some("192.0.2.21".to_owned());
         let first = WorkerNode {
             name,
             address,

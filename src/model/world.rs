@@ -125,7 +125,8 @@ impl SimulatedWorld {
         let (newer, mut probes): (Vec<_>, Vec<_>) =
             enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| is_newer_than_seeds(*kind));
         let intervals = |probes: &[(ProbeTarget, ProbeKind)]| probes.iter().map(|(_, kind)| kind.interval()).collect();
-        let (newer_intervals, first_newer) = (intervals(&newer), probes.len());
+        let newer_intervals = intervals(&newer);
+        let first_newer = probes.len();
         let talos_only = !probes.iter().any(|(_, kind)| *kind == ProbeKind::EtcdReadSerializable);
         let schedule = ProbeSchedule::new(intervals(&probes), seed, MonotonicTime(0));
         probes.extend(newer);

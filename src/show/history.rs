@@ -124,8 +124,10 @@ impl JournalHistory {
         rows: impl IntoIterator<Item = &'a RecordRow>,
         mut on_change: impl FnMut(&JournalHistory, i64, i64),
     ) -> JournalHistory {
-        let (mut history, mut rows) = (JournalHistory::default(), rows.into_iter().peekable());
-        let (mut first_seq, mut now_ms) = (None, i64::MIN);
+        let mut history = JournalHistory::default();
+        let mut rows = rows.into_iter().peekable();
+        let mut first_seq = None;
+        let mut now_ms = i64::MIN;
         while let Some(row) = rows.next() {
             if let RecordBody::Start(start) = &row.body {
                 // Only the liveness timestamp shows how long a killed process ran after its last record.
@@ -413,8 +415,8 @@ mod tests {
     fn pruning_keeps_only_open_entries() {
         let mut history = JournalHistory::default();
         for number in 0..100 {
-            let (id, blocker) =
-                (format!("I-{number}"), |change| json!({"playbook": "p", "check": "c", "change": change}));
+            let id = format!("I-{number}");
+            let blocker = |change| json!({"playbook": "p", "check": "c", "change": change});
             let rows = [
                 ("incident", json!({"incident": id, "state": "open"})),
                 ("hold", blocker("raised")),

@@ -243,7 +243,9 @@ impl StatusHub {
     /// The state of a watched cluster, in the form that readers get.
     #[must_use]
     pub fn state(&self, cluster: &WatchedCluster) -> ClusterStateJson {
-        let (now, loop_lag, settings) = (self.clock.now(), self.loop_lag(), self.settings());
+        let now = self.clock.now();
+        let loop_lag = self.loop_lag();
+        let settings = self.settings();
         let age_ms = u64::try_from(loop_lag.as_millis()).unwrap_or(u64::MAX);
         let state_context = api::StateContext {
             process: self.process.clone(),

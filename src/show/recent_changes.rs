@@ -87,7 +87,8 @@ pub(crate) fn summarize_changes(
     root: Option<&FindingKey>,
     since_ms: Option<i64>,
 ) -> Option<String> {
-    let (root, began) = (root?, UnixMs(since_ms?));
+    let root = root?;
+    let began = UnixMs(since_ms?);
     let keys = status.findings.iter().map(|finding| &finding.key).filter(|key| key.rule == root.rule).chain([root]);
     let nodes = keys.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let fault = FaultOnset { finding: root.rule, nodes, began };
@@ -112,7 +113,8 @@ mod tests {
 
     fn change(kind: ChangeKind, node: Option<&str>, from_s: i64, until_s: i64) -> ClusterChange {
         let at = |after_s: i64| UnixMs((BEGAN_S + after_s) * 1_000);
-        let (node, text) = (node.map(str::to_owned), kind.name().to_owned());
+        let node = node.map(str::to_owned);
+        let text = kind.name().to_owned();
         ClusterChange { kind, node, earliest: at(from_s), latest: at(until_s), text }
     }
 
@@ -140,7 +142,8 @@ mod tests {
 
     #[test]
     fn only_changes_in_the_preceding_hour_count() {
-        let (old, later) = (change(ChangeKind::Action, None, -3_700, -3_601), change(ChangeKind::Action, None, 1, 1));
+        let old = change(ChangeKind::Action, None, -3_700, -3_601);
+        let later = change(ChangeKind::Action, None, 1, 1);
         assert_eq!(summary_for("apiserver-down", &[old, later]), None);
         let upgrade = change(ChangeKind::Version, Some("cp1"), -2, 200);
         assert_eq!(summary_for("apiserver-down", &[upgrade]).unwrap(), "suspect, at about that time: version");

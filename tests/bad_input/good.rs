@@ -104,7 +104,8 @@ fn sample_recording() -> Vec<u8> {
         world.advance(MonotonicTime(second * 1_000), true).iter().for_each(|event| recorder.record_event(event));
         recorder.record_turn(now(second * 1_000), std::iter::once(&cluster));
         if second == 3 {
-            let (incident, text) = ("I-1".to_owned(), String::new());
+            let incident = "I-1".to_owned();
+            let text = String::new();
             let record = JournalRecord::Incident {
                 incident,
                 state: IncidentState::Open,

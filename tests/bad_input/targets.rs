@@ -177,8 +177,8 @@ fn assert_error_line(error: &RecordingError, bytes: &[u8]) {
             assert!(error.to_string().starts_with(&format!("r.recording:{line}: ")), "{error}");
         }
         RecordingError::NotARecording { reason: message, .. } => {
-            let (whole_file_errors, first) =
-                (["it is empty", "its first line has no end"], message.starts_with("line 1: "));
+            let whole_file_errors = ["it is empty", "its first line has no end"];
+            let first = message.starts_with("line 1: ");
             assert!(
                 first || whole_file_errors.contains(&message.as_str()) || message.ends_with(" bytes and no line"),
                 "{error}"
@@ -288,7 +288,8 @@ fn fuzz_journal_rows(bytes: &[u8]) {
 fn fuzz_metrics(bytes: &[u8]) {
     let names = ["etcd_server_has_leader", "etcd_disk_wal_fsync_duration_seconds_bucket"];
     let read = |size: usize| {
-        let (mut scanner, mut samples) = (MetricsScanner::new(&names), Vec::new());
+        let mut scanner = MetricsScanner::new(&names);
+        let mut samples = Vec::new();
         bytes.chunks(size).for_each(|chunk| scanner.feed(chunk, |sample| samples.push(format!("{sample:?}"))));
         scanner.finish(|sample| samples.push(format!("{sample:?}")));
         samples

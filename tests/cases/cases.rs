@@ -70,8 +70,8 @@ impl DiagnosisCase {
             let names: Vec<&str> = names.map(|(_, name)| *name).collect();
             if names.is_empty() { "none".to_owned() } else { names.join(" ") }
         };
-        let (full_mask, is_healthy) =
-            ((1 << available.len()) - 1, self.expected.state == defib::api::HealthLevel::Healthy);
+        let full_mask = (1 << available.len()) - 1;
+        let is_healthy = self.expected.state == defib::api::HealthLevel::Healthy;
         let sets = std::iter::once(set(full_mask))
             .chain((0..full_mask).rev().map(set).filter(|set| is_healthy || is_played(set)));
         let play = |set: String| answer::play_case(&self.text, &set).map(|actual| (set, actual));
@@ -219,7 +219,8 @@ fn grade_generated(generated: &[GeneratedCase], known_failures: &mut KnownFailur
 
 #[test]
 fn diagnose() -> Result<(), String> {
-    let (mut score, mut known_failures) = (DiagnosisScore::default(), KnownFailures::read()?);
+    let mut score = DiagnosisScore::default();
+    let mut known_failures = KnownFailures::read()?;
     let (cases, is_full_run) = match std::env::var_os("CASES").filter(|path| !path.is_empty()) {
         Some(path) => (read_cases(&repository_root().join(path))?, false),
         None => (read_cases(&cases_dir())?, true),

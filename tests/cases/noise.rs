@@ -26,7 +26,8 @@ pub(super) fn generate(cases: &[DiagnosisCase], known_failures: &str) -> Vec<Gen
         if inputs.clone().any(|line| related.iter().any(|keyword| line.contains(keyword))) {
             return None;
         }
-        let (first, node) = (inputs.next()?, if root.1 == "cluster" { "cp1" } else { &root.1 });
+        let first = inputs.next()?;
+        let node = if root.1 == "cluster" { "cp1" } else { &root.1 };
         let quiet = inputs.clone().find(|line| line.starts_with("> run ")) == Some("> run 6m");
         let rest = if quiet { "" } else { "> run 5m\n" }.to_owned() + &Vec::from_iter(inputs).join("\n");
         let text = format!("# Noise.\n{first}\n> {node} {injection}\n{rest}\n");

@@ -36,7 +36,8 @@ impl DiagnosisScore {
         let text = std::fs::read_to_string(&page).map_err(|error| format!("{}: {error}", page.display()))?;
         let before = text.lines().take_while(|line| *line != TABLE_HEADER);
         let after = text.lines().skip_while(|line| *line != TABLE_HEADER).skip_while(|line| line.starts_with('|'));
-        let (cases, generators) = (self.case_table(), self.generator_table());
+        let cases = self.case_table();
+        let generators = self.generator_table();
         let refresh = |line| {
             let start = |row: &str| row.split(" | ").next().map(str::to_owned);
             generators.lines().find(|row| start(row) == start(line)).unwrap_or(line)

@@ -29,7 +29,8 @@ for path, status, answer in answers:
 
 /// Returns the status and the JSON body, or `None` if there is no response.
 fn get(port: u16, path: &str) -> Option<(String, Value)> {
-    let (mut stream, mut response) = (std::net::TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
+    let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).ok()?;
+    let mut response = String::new();
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").ok()?;
     stream.read_to_string(&mut response).ok()?;
     let (head, body) = response.split_once("\r\n\r\n")?;
@@ -38,11 +39,13 @@ fn get(port: u16, path: &str) -> Option<(String, Value)> {
 
 #[test]
 fn responses_during_an_outage_match_the_openapi_document() {
-    let (env, port) = (CliEnv::new(), reserve_port());
+    let env = CliEnv::new();
+    let port = reserve_port();
     let mut rehearse = env.command(&["rehearse", "incident-a", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
     let _rehearsal = ChildGuard(rehearse.env("TMPDIR", env.dir.path()).stdout(Stdio::null()).spawn().unwrap());
     wait_until("it listens", || get(port, "/api/v1/status").is_some());
-    let (mut responses, mut states) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut states = Vec::new();
     let mut fetch = |documented: &str, query: &str| {
         let (status, response) = get(port, &(documented.replace("{cluster}", "model") + query)).unwrap();
         responses.push(json!([documented, status, response]));

@@ -25,14 +25,16 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
         let base64 = |extension: &str| openssl(&format!("base64 -A -in {name}.{extension}"));
         format!("ca:\n            crt: {}\n            key: {}\n", base64("crt"), base64("key"))
     };
-    let (kubernetes, etcd) = (create_ca("kubernetes"), create_ca("etcd"));
+    let kubernetes = create_ca("kubernetes");
+    let etcd = create_ca("etcd");
     let text = format!(
         "version: v1alpha1\nmachine:\n    type: controlplane\ncluster:\n        {kubernetes}        etcd:\n          {}---\n\
          apiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n",
         etcd.replace("\n            ", "\n              ")
     );
     std::fs::write(env.path("controlplane.yaml"), &text).unwrap();
-    let (from, out) = (env.path("controlplane.yaml"), env.path("pki"));
+    let from = env.path("controlplane.yaml");
+    let out = env.path("pki");
     let issue = |extra_args: &[&str]| {
         let mut line = vec!["credentials", "issue", "--from", from.to_str().unwrap(), "--out", out.to_str().unwrap()];
         line.extend(extra_args);
@@ -140,6 +142,7 @@ fn all_credential_errors_are_reported_together_with_locations() {
 /// From Talos 1.14 on, the CA of Kubernetes is a document of its own, in plain PEM.
 fn kubernetes_ca_document(env: &CliEnv) -> String {
     let plain = |name: &str| read_file(&env.path(name)).replace('\n', "\n        ");
-    let (cert, key) = (plain("kubernetes.crt"), plain("kubernetes.key"));
+    let cert = plain("kubernetes.crt");
+    let key = plain("kubernetes.key");
     format!("---\nkind: KubeAPIServerCAConfig\nissuingCA:\n    cert: |\n        {cert}\n    key: |\n        {key}")
 }

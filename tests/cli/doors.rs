@@ -102,7 +102,8 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
     if !has_root() {
         return;
     }
-    let (env, other_env) = (CliEnv::new(), CliEnv::new());
+    let env = CliEnv::new();
+    let other_env = CliEnv::new();
     let nobody = 65_534;
     std::os::unix::fs::chown(other_env.dir.path(), Some(nobody), Some(nobody)).unwrap();
     std::os::unix::fs::chown(other_env.path("defib.yaml"), Some(nobody), Some(nobody)).unwrap();
@@ -183,7 +184,8 @@ fn terminal_control_characters_are_escaped_everywhere() {
 
 #[test]
 fn closed_incident_has_a_url_with_the_cli_report() {
-    let (dir, port) = (tempfile::tempdir().unwrap(), reserve_port());
+    let dir = tempfile::tempdir().unwrap();
+    let port = reserve_port();
     let journal_dir = dir.path().join("kept");
     let mut command = Command::new(DEFIB_BIN);
     command.args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
@@ -201,7 +203,8 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     let report: serde_json::Value = serde_json::from_str(&defib(&["report", "I-1", "-o", "json"]).1).unwrap();
     let outage = report["summary"][0]["text"].as_str().unwrap().split(": ").next().unwrap();
     assert!(outage.starts_with("Outage of "), "{outage}");
-    let (page, text) = (get(address), get(&format!("{address}?as=markdown")));
+    let page = get(address);
+    let text = get(&format!("{address}?as=markdown"));
     assert!(page.contains(" 200 ") && page.contains(outage) && page.contains("Timeline (UTC)"), "{page}");
     assert!(text.contains("text/plain") && text.contains("# I-1 of model") && text.contains(outage), "{text}");
     for missing in ["/clusters/model/incidents/I-99", "/clusters/other/incidents/I-1"] {

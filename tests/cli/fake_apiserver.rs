@@ -25,7 +25,8 @@ impl FakeApiServer {
                 let tls = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
                 let status = Arc::clone(&status);
                 std::thread::spawn(move || {
-                    let (mut stream, mut line) = (BufReader::new(rustls::StreamOwned::new(tls, stream)), String::new());
+                    let mut stream = BufReader::new(rustls::StreamOwned::new(tls, stream));
+                    let mut line = String::new();
                     while stream.read_line(&mut line).is_ok_and(|read| read > 0) {
                         if std::mem::take(&mut line) == "\r\n" {
                             let status = status.load(Ordering::SeqCst);

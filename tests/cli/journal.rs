@@ -130,7 +130,8 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
         assert_eq!(env.run(&["reload"]).0, 0);
     };
     assert_eq!(env.run(&["pause", "--reason", "racks", "--for", "2h"]).0, 0);
-    let (spent, unspent) = (("racks".into(), 1.into()), ("racks".into(), 0.into()));
+    let spent = ("racks".into(), 1.into());
+    let unspent = ("racks".into(), 0.into());
     reload("name: lab", "name: production");
     assert_eq!(state_of("production", "cp2"), spent);
     reload("name: cp2", "name: second");
@@ -155,7 +156,8 @@ fn a_volume_of_root_that_only_its_group_may_write_holds_a_journal() {
     if !has_root() {
         return;
     }
-    let (env, nobody) = (CliEnv::new(), 65_534);
+    let env = CliEnv::new();
+    let nobody = 65_534;
     let mode = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     std::fs::create_dir(env.journal_dir()).unwrap();
     std::os::unix::fs::chown(env.journal_dir(), None, Some(nobody)).unwrap();
@@ -211,7 +213,8 @@ fn commands_report_an_older_daemon() {
 
 #[test]
 fn outage_minutes_accumulate_across_restarts() {
-    let (env, mut before) = (CliEnv::with_outage(), 0.0);
+    let env = CliEnv::with_outage();
+    let mut before = 0.0;
     for _ in 0..2 {
         let daemon = env.start_daemon();
         wait_until("the outage is known", || env.run(&["status"]).0 == 1);

@@ -23,7 +23,8 @@ fn a_safety_net_that_does_not_work_is_shown_until_it_works() {
     }
     std::fs::write(env.path("url"), format!("http://127.0.0.1:{}/uuid", reserve_port())).unwrap();
     let blocker = TcpListener::bind(defib_harness::reserve_address()).unwrap();
-    let (busy_address, metrics) = (blocker.local_addr().unwrap(), format!("127.0.0.1:{}", reserve_port()));
+    let busy_address = blocker.local_addr().unwrap();
+    let metrics = format!("127.0.0.1:{}", reserve_port());
     env.append_config(&format!(
         "    kubernetes: {{ ca: new, certificate: new, key: key }}\n    \
          lifeline: {{ listen: {busy_address}, kubeconfig: {{ file: gone/prod.kubeconfig }} }}\n\

@@ -143,7 +143,8 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     let env = env_with_receivers(&inbox, &[("webhook", "/hook"), ("ntfy", "/topic"), ("heartbeat", "/uuid")]);
     let daemon = env.start_daemon();
     wait_until("both are told", || !inbox.requests_to("/hook").is_empty() && !inbox.requests_to("/topic").is_empty());
-    let (hook, phone) = (&inbox.requests_to("/hook")[0], &inbox.requests_to("/topic")[0]);
+    let hook = &inbox.requests_to("/hook")[0];
+    let phone = &inbox.requests_to("/topic")[0];
     let notice: Value = serde_json::from_str(&hook.body).unwrap();
     assert_eq!((&notice["event"], &notice["state"]), (&"outage".into(), &"outage".into()), "{notice:#}");
     assert_eq!((phone.headers["title"].as_str(), phone.headers["priority"].as_str()), ("prod: Outage", "5"));
@@ -271,11 +272,13 @@ fn spawn_daemon(env: &CliEnv) -> ChildGuard {
 fn every_message_arrives_through_every_kill_in_order() {
     let inbox = MockReceiver::new(200);
     let env = env_with_receivers(&inbox, &[("webhook", "/hook")]);
-    let (kills, began) = (kill_count(), now());
+    let kills = kill_count();
+    let began = now();
     let key = |number: i64| format!("left/{number}");
     let count = i64::try_from(kills * 10).unwrap().min(1_000);
     let notice = |number: i64| {
-        let (cluster, at_ms) = ("prod".to_owned(), began.0 - count + number);
+        let cluster = "prod".to_owned();
+        let at_ms = began.0 - count + number;
         let notice = NoticeBody { key: key(number), cluster: cluster.clone(), at_ms, ..NoticeBody::default() };
         NewRecord { at_ms, cluster, body: RecordBody::Notice(notice) }
     };
@@ -292,7 +295,8 @@ fn every_message_arrives_through_every_kill_in_order() {
         || inbox.requests().into_iter().filter(|request| request.headers["idempotency-key"].starts_with("left/"));
     let all_arrived = || sent().any(|request| request.headers["idempotency-key"] == key(count - 1));
     for number in 0..kills {
-        let (before, daemon) = (sent().count(), spawn_daemon(&env));
+        let before = sent().count();
+        let daemon = spawn_daemon(&env);
         // Even-numbered daemons are killed while sending, the others at any point of their startup.
         let life_us = if number % 2 == 0 { 20_000 } else { 300_000 };
         let began = Instant::now();
@@ -396,7 +400,8 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     if !defib_harness::has_program("prometheus-alertmanager") {
         return;
     }
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), MockReceiver::new(200));
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = MockReceiver::new(200);
     let (_alertmanager, port) = start_alertmanager(dir.path(), &inbox);
     let url = dir.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{port}/")).unwrap();

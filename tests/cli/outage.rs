@@ -31,7 +31,8 @@ fn the_report_separates_what_would_have_run_from_what_a_safety_check_blocked() {
     let journal = dir.path().join("journal");
     rehearse(&journal, &["incident-a", "--mode", "observe"]);
     let report = run_json(&journal, &["report", "I-1"]);
-    let (would_have_run, blocked) = (texts(&report["would_have_run"]), texts(&report["not_done"]).join("\n"));
+    let would_have_run = texts(&report["would_have_run"]);
+    let blocked = texts(&report["not_done"]).join("\n");
     assert!(would_have_run[0].starts_with("prioritise-control-plane on cp1, cp2, cp3 passed"), "{would_have_run:#?}");
     for playbook in ["reboot-hung-etcd", "move-leader"] {
         assert!(blocked.contains(playbook), "{blocked}");

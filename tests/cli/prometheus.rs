@@ -71,7 +71,8 @@ struct PrometheusServer {
 impl PrometheusServer {
     fn start(dir: &Path, scrape_configs: &str) -> PrometheusServer {
         let port = reserve_port();
-        let (rules, file) = (deploy_path("prometheus/defib.rules.yaml"), dir.join("prometheus.yml"));
+        let rules = deploy_path("prometheus/defib.rules.yaml");
+        let file = dir.join("prometheus.yml");
         let global = "global: { scrape_interval: 250ms, evaluation_interval: 500ms }";
         std::fs::write(&file, format!("{global}\nrule_files: ['{rules}']\nscrape_configs:\n{scrape_configs}")).unwrap();
         let mut command = Command::new("prometheus");
@@ -156,7 +157,8 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     rehearsal.await_story_end();
     let alerts = prometheus.firing_alerts();
     let [alert] = alerts.as_slice() else { panic!("one outage and one rehearsal are one alert: {alerts:#?}") };
-    let (labels, annotations) = (&alert["labels"], &alert["annotations"]);
+    let labels = &alert["labels"];
+    let annotations = &alert["annotations"];
     assert_eq!(
         (&labels["cluster"], &labels["severity"], &labels["root"]),
         (&"prod".into(), &"critical".into(), &root.into())

@@ -89,9 +89,10 @@ impl RecoverRehearsal {
         let mut script = self.command("script");
         script.args(["--quiet", "--return", "--command", &format!("{DEFIB_BIN} {line}"), "/dev/null"]);
         let mut terminal = ChildGuard(script.stdin(Stdio::piped()).spawn().unwrap());
-        let (mut keys, mut screen) =
-            (terminal.0.stdin.take().unwrap(), BufReader::new(terminal.0.stdout.take().unwrap()));
-        let (mut output, mut meanwhile) = (Vec::new(), Some(meanwhile));
+        let mut keys = terminal.0.stdin.take().unwrap();
+        let mut screen = BufReader::new(terminal.0.stdout.take().unwrap());
+        let mut output = Vec::new();
+        let mut meanwhile = Some(meanwhile);
         while screen.read_until(b']', &mut output).unwrap() > 0 {
             if output.ends_with(b"[y/N]") {
                 let first = meanwhile.take().map(|meanwhile| meanwhile()).is_some();
@@ -145,7 +146,8 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
     // cp1 cools down while the plan is printed, and could run again before the command ends.
     let finished = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well")).wait_with_output().unwrap();
-    let (code, output) = (finished.status.code(), collapse_whitespace(&decode_output(finished).1));
+    let code = finished.status.code();
+    let output = collapse_whitespace(&decode_output(finished).1);
     assert!(code == Some(1) && output.contains("placebo on cp1 was not in the plan, and needs a new yes"), "{output}");
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1", "placebo on cp2", "placebo on cp3"]);
 }
@@ -184,7 +186,8 @@ fn new_root_cause_revokes_the_confirmation() {
 /// Relays one request to the daemon. Once a run has started, injects a regression into the daemon's status.
 fn relay(mut client: UnixStream, daemon: &Path, regressed: &mut bool) {
     let mut daemon = UnixStream::connect(daemon).unwrap();
-    let (mut from, mut to) = (client.try_clone().unwrap(), daemon.try_clone().unwrap());
+    let mut from = client.try_clone().unwrap();
+    let mut to = daemon.try_clone().unwrap();
     std::thread::spawn(move || std::io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both)));
     let mut response = BufReader::new(&mut daemon);
     let head: Vec<String> = response.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
@@ -204,7 +207,8 @@ fn relay(mut client: UnixStream, daemon: &Path, regressed: &mut bool) {
 fn regression_revokes_the_confirmation() {
     let rehearsal = RecoverRehearsal::start("vip-lost", "4", Some(&placebo_playbook(1)));
     rehearsal.await_plans(RECOVER_PLACEBO, 3);
-    let (journal_dir, relayed) = (rehearsal.dir.path().join("kept"), rehearsal.dir.path().join("kept/relayed"));
+    let journal_dir = rehearsal.dir.path().join("kept");
+    let relayed = rehearsal.dir.path().join("kept/relayed");
     std::fs::create_dir(&relayed).unwrap();
     std::fs::copy(journal_dir.join("defib.yaml"), relayed.join("defib.yaml")).unwrap();
     let listener = UnixListener::bind(relayed.join("defib.sock")).unwrap();

@@ -208,7 +208,8 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
         stream.read_to_string(&mut response).unwrap();
         response
     };
-    let (page, metrics) = (get("/clusters/model"), get("/metrics"));
+    let page = get("/clusters/model");
+    let metrics = get("/metrics");
     assert!(page.contains("id=\"model\"") && page.contains("MODEL model"), "{page}");
     assert!(metrics.contains("\ndefib_model 1\n"), "{metrics}");
 }
@@ -377,7 +378,8 @@ fn an_open_page_follows_an_outage() {
     drain.join().unwrap();
     let read = String::from_utf8_lossy(&sent);
     // A page receives one heartbeat per second, along with the parts that changed.
-    let (beats, parts) = (read.matches("event: beat").count(), read.matches("event: parts").count());
+    let beats = read.matches("event: beat").count();
+    let parts = read.matches("event: parts").count();
     assert!(beats >= 5 && parts >= 5 && read.contains("<main class=\"outage\""), "{beats} {parts}");
 }
 

@@ -123,8 +123,10 @@ impl DefibBinary {
 
     /// Runs a rehearsal, and queries its daemon through every interface until it ends.
     fn rehearsal_facts(&self, story: &[&str], speed: &str) -> SurfaceFacts {
-        let (port, journal) = (reserve_port(), tempfile::tempdir_in(self.dir.path()).unwrap());
-        let (listen, journal_dir) = (format!("127.0.0.1:{port}"), journal.path().join("kept"));
+        let port = reserve_port();
+        let journal = tempfile::tempdir_in(self.dir.path()).unwrap();
+        let listen = format!("127.0.0.1:{port}");
+        let journal_dir = journal.path().join("kept");
         let mut command = self.command(&["rehearse"]);
         command
             .args(story)
@@ -137,7 +139,8 @@ impl DefibBinary {
             pipe.read_to_string(&mut text).map(|_| text)
         });
         let config = journal_dir.join("defib.yaml").display().to_string();
-        let (mut facts, started) = (SurfaceFacts::new(), Instant::now());
+        let mut facts = SurfaceFacts::new();
+        let started = Instant::now();
         while child.0.try_wait().unwrap().is_none() {
             assert!(started.elapsed() < STORY_TIMEOUT, "{story:?} does not end");
             for line in POLLED_COMMANDS.into_iter().chain(["resume"]) {
@@ -202,7 +205,8 @@ impl DefibBinary {
         );
         let config = dir.path().join("defib.yaml");
         std::fs::write(&config, text).unwrap();
-        let (config, listen) = (config.display().to_string(), format!("127.0.0.1:{listen}"));
+        let config = config.display().to_string();
+        let listen = format!("127.0.0.1:{listen}");
         let server = FakeApiServer::start(apiserver, &cert, 500);
         let mut daemon = self.command(&["--config", &config, "run"]);
         let _daemon = ChildGuard(daemon.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());

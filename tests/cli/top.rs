@@ -27,8 +27,10 @@ impl Pty<'_> {
         let mut script = ChildGuard(
             command.env_remove("DEFIB_CONFIG").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap(),
         );
-        let (mut pipe, received) = (script.0.stdout.take().unwrap(), Arc::new(Mutex::new(Vec::new())));
-        let (mut bytes, buffer) = ([0; 4096], Arc::clone(&received));
+        let mut pipe = script.0.stdout.take().unwrap();
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let mut bytes = [0; 4096];
+        let buffer = Arc::clone(&received);
         std::thread::spawn(move || {
             while let Ok(count @ 1..) = pipe.read(&mut bytes) {
                 buffer.lock().unwrap().extend(&bytes[..count]);
@@ -43,7 +45,9 @@ impl Pty<'_> {
 
     /// Returns the terminal's rows after interpreting the output.
     fn rows(&self) -> Vec<String> {
-        let (mut cells, mut row, mut column) = (vec![[' '; 120]; 40], 0, 0);
+        let mut cells = vec![[' '; 120]; 40];
+        let mut row = 0;
+        let mut column = 0;
         for part in self.received().split("\x1b[").skip(1) {
             let Some((numbers, text)) = part.split_once(|character: char| character.is_ascii_alphabetic()) else {
                 continue;

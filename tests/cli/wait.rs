@@ -37,7 +37,8 @@ fn timed_out_wait_exits_with_the_code_of_its_last_check() {
 
 #[test]
 fn wait_detects_recovery_and_does_not_treat_unknown_as_healthy() {
-    let (stage, cert) = (CliEnv::with_outage(), rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
+    let stage = CliEnv::with_outage();
+    let cert = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(stage.path("own.crt"), cert.cert.pem()).unwrap();
     std::fs::write(stage.path("own.key"), cert.signing_key.serialize_pem()).unwrap();
     stage.append_config("    kubernetes: { ca: own.crt, certificate: own.crt, key: own.key }\n");

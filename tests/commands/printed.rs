@@ -69,7 +69,8 @@ pub(crate) fn all_commands() -> BTreeMap<String, String> {
         }
     };
     for address in ["127.0.0.1", "::1", "localhost"] {
-        let (at, both) = (Some(address), format!("{address},{address}"));
+        let at = Some(address);
+        let both = format!("{address},{address}");
         let vars = TemplateVars {
             node: Some("cp1"),
             address: at,

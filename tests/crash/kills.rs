@@ -67,7 +67,8 @@ fn as_writer() {
             reserved_boot: Some(current_boot()),
             ..IntentRow::default()
         };
-        let (until, reason) = (UnixMs(BASE_MS + 3_600_000), number.to_string());
+        let until = UnixMs(BASE_MS + 3_600_000);
+        let reason = number.to_string();
         let pause = JournalRecord::Command {
             operator: "kim".to_owned(),
             command: RecordedCommand::Pause { reason, until, all_clusters: false },
@@ -101,7 +102,8 @@ fn ack_count(dir: &Path) -> usize {
 /// Starts a writer and kills it after `lifetime`, counted from its first acknowledged write if `await_first_ack` is
 /// set. Returns how many reservations the writer found.
 fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
-    let (before, started) = (ack_count(dir), Instant::now());
+    let before = ack_count(dir);
+    let started = Instant::now();
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "kills::as_writer", "--nocapture"])
         .env("KILLS_FOLDER", dir)

@@ -39,7 +39,8 @@ fn suspicions(stage: &E2eContext, node: LabNode, kind: &str) -> f64 {
 pub(crate) fn exit_and_hang(stage: &E2eContext) {
     let config = stage.write_config("detect", &[]);
     let mut daemon = stage.spawn_daemon(&config);
-    let (killed, hung) = (LabNode::Cp2, LabNode::Cp3);
+    let killed = LabNode::Cp2;
+    let hung = LabNode::Cp3;
     wait_until("both are known to be well", TIMEOUT, || {
         metric(stage, "defib_probe_duration_seconds", killed, "etcd.status") > 0.0
             && metric(stage, "defib_probe_duration_seconds", hung, "apiserver") > 0.0

@@ -28,7 +28,8 @@ pub(crate) fn back_off(_: &E2eContext) {
     assert_eq!(verdict["violations"], serde_json::json!([]), "{verdict:#}");
     let actions = verdict["actions"].as_array().unwrap();
     assert_eq!(actions.len(), 1, "{verdict:#}");
-    let (action, node) = (&actions[0]["action"], &actions[0]["node"]);
+    let action = &actions[0]["action"];
+    let node = &actions[0]["node"];
     assert!(action == "restart-service kubelet" || action == "ServiceRestart kubelet", "{verdict:#}");
     assert!(node == "cp1" || node == "cp2", "{verdict:#}");
     nightly_time_limit(verdict_duration(&verdict, "api_ready_ms"), READY_WITHIN);

@@ -29,7 +29,8 @@ pub(crate) fn moves_leader(stage: &E2eContext) {
         };
         let members: Vec<EtcdMemberClient> = cluster.nodes.iter().map(connect).collect();
         let leader_id = status(&members[0]).await.leader;
-        let (mut leader, mut successor) = (None, None);
+        let mut leader = None;
+        let mut successor = None;
         for member in &members {
             let member_status = status(member).await;
             if member_status.member_id == leader_id {
@@ -38,7 +39,8 @@ pub(crate) fn moves_leader(stage: &E2eContext) {
                 successor = Some((member, member_status))
             }
         }
-        let (leader, (successor, before)) = (leader.unwrap(), successor.unwrap());
+        let leader = leader.unwrap();
+        let (successor, before) = successor.unwrap();
 
         leader.move_leader(before.member_id, AwakeInstant::now() + TIMEOUT).await.unwrap();
         let after = status(successor).await;

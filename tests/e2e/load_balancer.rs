@@ -49,7 +49,8 @@ fn await_endpoint(stage: &E2eContext, config: &TestConfig) {
 
 pub(crate) fn haproxy(stage: &E2eContext) {
     let endpoint = |name, endpoint: &str| stage.write_config(name, &[(&format!("vip: {VIP}:6443"), endpoint)]);
-    let (by_address, by_name) = (endpoint("haproxy", "vip: 127.0.0.1:6443"), endpoint("dns", "vip: localhost:6443"));
+    let by_address = endpoint("haproxy", "vip: 127.0.0.1:6443");
+    let by_name = endpoint("dns", "vip: localhost:6443");
     let haproxy = HaProxy::start(stage);
     await_endpoint(stage, &by_address);
     await_endpoint(stage, &by_name);

@@ -82,8 +82,9 @@ pub(crate) fn acts_with_talosconfig_only(stage: &E2eContext) {
 pub(crate) fn start_kubelet_with_talosconfig_only(stage: &E2eContext) {
     leave_kubelet_stopped(stage, LabNode::Cp2);
     let run = stage.lab.layout().run_dir();
-    let (file, journal, playbooks) =
-        (run.join("e2e-talos-alone.yaml"), run.join("e2e-talos-alone"), run.join("e2e-talos-alone-playbooks"));
+    let file = run.join("e2e-talos-alone.yaml");
+    let journal = run.join("e2e-talos-alone");
+    let playbooks = run.join("e2e-talos-alone-playbooks");
     let _ = std::fs::remove_dir_all(&journal);
     let _ = std::fs::remove_file(journal.with_extension("mark"));
     std::fs::create_dir_all(&playbooks).unwrap();

@@ -48,8 +48,11 @@ fn run_commands(
     steps: fn(&DiagnosisRule) -> &'static [&'static str],
     wanted: impl Fn(&str) -> bool,
 ) {
-    let (layout, node_addresses) = (stage.lab.layout(), LabNode::CONTROL_PLANES.map(|node| node.address().to_string()));
-    let (first_address, addresses, vip) = (Some(node_addresses[0].as_str()), node_addresses.join(","), VIP.to_string());
+    let layout = stage.lab.layout();
+    let node_addresses = LabNode::CONTROL_PLANES.map(|node| node.address().to_string());
+    let first_address = Some(node_addresses[0].as_str());
+    let addresses = node_addresses.join(",");
+    let vip = VIP.to_string();
     let vars = TemplateVars {
         node: Some("cp1"),
         address: first_address,

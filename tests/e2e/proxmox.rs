@@ -126,7 +126,8 @@ pub(crate) fn resumes_paused_vm(stage: &E2eContext) {
     // A guard waits for five minutes after any machine has booted.
     let line = "recover --playbook resume-vm --node cp3 --yes --confirm cp3 --wait 6m --output json";
     let output = stage.run(&config, &line.split(' ').collect::<Vec<_>>());
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{stdout}{stderr}");
     assert_eq!(vm_status(stage, node)["qmpstatus"], "running");
     wait_until("every API server is ready", TIMEOUT, || ready_apiservers(stage) == LabNode::CONTROL_PLANES.len());
@@ -173,7 +174,8 @@ pub(crate) fn tasks_affect_machine(stage: &E2eContext) {
 
     let boot_time =
         || talos("machine.MachineService/SystemStat", json!({}))["messages"][0]["messages"][0]["boot_time"].clone();
-    let (before, process) = (boot_time(), vm_status(stage, node)["pid"].clone());
+    let before = boot_time();
+    let process = vm_status(stage, node)["pid"].clone();
     act("reset");
     wait_until("the machine boots anew", TIMEOUT, || boot_time().is_string() && boot_time() != before);
     assert_eq!(vm_status(stage, node)["pid"], process, "its process is the same");

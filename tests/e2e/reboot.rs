@@ -48,7 +48,8 @@ fn reboot_calls(stage: &E2eContext, node: LabNode) -> Vec<(String, String, Strin
 
 pub(crate) fn via_rpc(stage: &E2eContext) {
     let node = LabNode::Cp2;
-    let (before, earlier) = (boot_times(stage), reboot_calls(stage, node).len());
+    let before = boot_times(stage);
+    let earlier = reboot_calls(stage, node).len();
     stage.in_ops(async || {
         let error =
             talos_client(stage, node, "reader").reboot(RebootMode::Default, deadline(), TIMEOUT).await.unwrap_err();
@@ -86,8 +87,8 @@ pub(crate) fn via_operator_request(stage: &E2eContext) {
     std::fs::write(dir.join("reboot-hung-etcd.yaml"), PLAYBOOK).unwrap();
     let listen = "listen: 127.0.0.1:9870\n";
     let config = stage.write_config("reboot", &[(listen, &format!("{listen}playbooks: e2e-playbooks\n"))]);
-    let (before, calls_before) =
-        (boot_times(stage), LabNode::CONTROL_PLANES.map(|node| reboot_calls(stage, node).len()));
+    let before = boot_times(stage);
+    let calls_before = LabNode::CONTROL_PLANES.map(|node| reboot_calls(stage, node).len());
     let changes = stage.mutating_call_count();
 
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();

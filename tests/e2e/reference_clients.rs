@@ -178,7 +178,8 @@ pub(crate) fn talosctl_commands(stage: &E2eContext) {
     for (arguments, expected) in table {
         let addressed = [&["--talosconfig", &talosconfig, "-e", &address, "-n", &address][..], arguments].concat();
         let output = talosctl(stage, &addressed);
-        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         if !output.status.success() || !stdout.contains(expected) || !stderr.is_empty() {
             failures.push(format!("talosctl {}: {}\n{stdout}{stderr}", arguments.join(" "), output.status));
         }
@@ -200,7 +201,8 @@ pub(crate) fn await_talos_probes(stage: &E2eContext, config: &TestConfig) {
 pub(crate) fn first_talosconfig(stage: &E2eContext) {
     let layout = stage.lab.layout();
     let path = |name: &str| layout.run_dir().join(format!("e2e-first-{name}"));
-    let (talosconfig, written) = (path("talosconfig"), path("defib.yaml"));
+    let talosconfig = path("talosconfig");
+    let written = path("defib.yaml");
     let text = |path: PathBuf| path.display().to_string();
     let code_and_output = |output: Output| {
         let combined = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);

@@ -86,7 +86,8 @@ pub(crate) fn replaces_corrupt_member(stage: &E2eContext) {
     let config = |name| stage.write_config(name, &[("context: lab", "context: admin")]);
     let reset_calls =
         || stage.lab.call_log(NODE).unwrap().into_iter().filter(|call| call.rpc == "Reset").collect::<Vec<_>>();
-    let (before, earlier) = (members(stage), reset_calls().len());
+    let before = members(stage);
+    let earlier = reset_calls().len();
     let (others, target): (Vec<ListedMember>, Vec<ListedMember>) =
         before.iter().cloned().partition(|(name, ..)| *name != NODE.name());
     let [(_, id, false)] = target.as_slice() else { panic!("{before:?}") };

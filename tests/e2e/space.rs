@@ -64,7 +64,8 @@ impl EtcdTestClient {
     async fn alarms_and_size(&self) -> (usize, i64) {
         self.request(|client| async move {
             let mut maintenance = client.maintenance_client();
-            let (get, none) = (etcd_client::AlarmAction::Get, etcd_client::AlarmType::None);
+            let get = etcd_client::AlarmAction::Get;
+            let none = etcd_client::AlarmType::None;
             let alarms = maintenance.alarm(get, none, None).await?.alarms().len();
             Ok((alarms, maintenance.status().await?.db_size()))
         })

@@ -57,7 +57,8 @@ impl Drop for TalosStandIn {
 
 fn write_config(stage: &E2eContext) -> TestConfig {
     let layout = stage.lab.layout();
-    let (file, journal) = (layout.run_dir().join("e2e-stand-in.yaml"), layout.run_dir().join("e2e-stand-in"));
+    let file = layout.run_dir().join("e2e-stand-in.yaml");
+    let journal = layout.run_dir().join("e2e-stand-in");
     let _ = std::fs::remove_dir_all(&journal);
     let _ = std::fs::remove_file(journal.with_extension("mark"));
     // Only Talos is there: the other ports are closed.

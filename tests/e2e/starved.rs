@@ -81,8 +81,9 @@ pub(crate) fn raises_no_false_findings(stage: &E2eContext) {
     let overcommitted =
         || raised_findings(&daemon).keys().filter(|finding| finding.contains("host-overcommitted")).count();
     wait_until("defib knows that the host is overcommitted", Duration::from_secs(60), || overcommitted() == 3);
-    let (known, changes, probe_count) =
-        (raised_findings(&daemon), stage.mutating_call_count(), healthy_probe_count(stage));
+    let known = raised_findings(&daemon);
+    let changes = stage.mutating_call_count();
+    let probe_count = healthy_probe_count(stage);
 
     let starved = CpuStarvation::new(&stage.lab);
     let started = Instant::now();

@@ -63,7 +63,8 @@ fn stdout_of(stage: &E2eContext, config: &TestConfig, arguments: &[&str]) -> Str
 
 /// Runs the command that `defib audit` prints in a shell, with the administrator's talosconfig.
 fn apply_log_patch(stage: &E2eContext, config: &TestConfig) {
-    let (audit, layout) = (stdout_of(stage, config, &["audit"]), stage.lab.layout());
+    let audit = stdout_of(stage, config, &["audit"]);
+    let layout = stage.lab.layout();
     let line = audit.lines().find(|line| line.contains("KmsgLogConfig")).unwrap_or_else(|| panic!("{audit}"));
     let mut shell = stage.lab.command_in_ops(Path::new("/bin/bash")).unwrap();
     shell.args(["-c", &format!("{line} --context admin")]);

@@ -246,7 +246,8 @@ pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
     stage.in_ops(async || {
         let clusters = config::load_config(&stage.lab.layout().config()).unwrap().clusters;
         let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
-        let ((_sender, requests), (out, mut events)) = (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(64));
+        let (_sender, requests) = tokio::sync::mpsc::channel(1);
+        let (out, mut events) = tokio::sync::mpsc::channel(64);
         tokio::spawn(scheduler::run(observer, requests, out));
         let detection = async {
             let mut killed = None;

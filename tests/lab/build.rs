@@ -2,7 +2,8 @@
 //! Needs `protoc`, or the binary that `PROTOC` names.
 
 fn main() -> std::io::Result<()> {
-    let (talos, lab_protos) = ("../../src/clusters/client/talos/wire", "src/machined/wire");
+    let talos = "../../src/clusters/client/talos/wire";
+    let lab_protos = "src/machined/wire";
     let files =
         |dir: &str, names: &[&str]| -> Vec<String> { names.iter().map(|name| format!("{dir}/{name}.proto")).collect() };
     // The lab has its own resource messages, because defib reads fewer fields. defib never queries the time.

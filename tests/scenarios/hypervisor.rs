@@ -84,7 +84,9 @@ impl SimHypervisors {
             ["swap", value, "GiB"] => host.swap_used_bytes = gib(value)?,
             ["shared", value, "GiB"] => host.memory_shared_bytes = gib(value)?,
             ["guest", id, name, "uses", cpus, pressure @ ..] => {
-                let (id, name, cpus_used) = (parse_number(id)?, (*name).to_owned(), parse_number(cpus)?);
+                let id = parse_number(id)?;
+                let name = (*name).to_owned();
+                let cpus_used = parse_number(cpus)?;
                 let pressure_cpu_percent = match pressure {
                     [] => None,
                     ["waits", value, "%"] => parse_percent(value)?,

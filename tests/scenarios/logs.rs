@@ -54,7 +54,9 @@ impl NodeLogs {
         let line = self.kubelet_reason.as_ref().map(|(reason, since)| {
             // The kubelet retries about once a minute.
             let at = log_timestamp(sent - Duration::from_secs(sent.since(*since).as_secs() % 75));
-            let (month, day, time) = (&at[5..7], &at[8..10], &at[11..19]);
+            let month = &at[5..7];
+let day = &at[8..10];
+let time = &at[11..19];
             let pod = r#"pod="kube-system/kube-apiserver-cp1" podUID="e2c7""#;
             if reason == "DiskPressure" {
                 return format!(r#"I{month}{day} {time}.653716    1641 eviction_manager.go:167] "Failed to admit pod to node" {pod} nodeCondition=["DiskPressure"]"#);
@@ -86,7 +88,8 @@ impl NodeLogs {
     pub(crate) fn received_kernel_log(&self, sent: MonotonicTime) -> Option<KernelLog> {
         let kernel =
             self.sent_kernel_lines.iter().filter(|(_, at)| sent.since(*at).as_secs() < 3_600).cloned().collect();
-        let (received, mut kills) = (NodeLogs { kernel, ..NodeLogs::default() }, OomKillCollector::default());
+        let received = NodeLogs { kernel, ..NodeLogs::default() };
+        let mut kills = OomKillCollector::default();
         received
             .kernel
             .iter()
@@ -97,7 +100,8 @@ impl NodeLogs {
 
     /// Parses the node's kernel log.
     pub(crate) fn kernel_log(&self, sent: MonotonicTime) -> KernelLog {
-        let (mut disks, mut stalls) = (DiskErrorCollector::default(), StallCollector::default());
+        let mut disks = DiskErrorCollector::default();
+        let mut stalls = StallCollector::default();
         for (message, at) in &self.kernel {
             let writer = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
             let line = format!("{writer}: [{}]: {message}", log_timestamp(*at));

@@ -126,9 +126,13 @@ impl SimNode {
     /// Restores health, but keeps the history: container and pod counts, and the log contents.
     pub(super) fn heal(&mut self) {
         self.set_container(true);
-        let (containers, pods, back_off, term) = (self.containers, self.pods, self.back_off, self.term);
+        let containers = self.containers;
+        let pods = self.pods;
+        let back_off = self.back_off;
+        let term = self.term;
         let metrics = self.metrics.clone();
-        let (name, oom_kills) = (self.name.clone(), std::mem::take(&mut self.oom_kills));
+        let name = self.name.clone();
+        let oom_kills = std::mem::take(&mut self.oom_kills);
         let kubelet_changed_at = self.kubelet_changed_at;
         *self = SimNode {
             kubelet_changed_at,

@@ -11,8 +11,10 @@ impl ScenarioRunner {
     /// Reconfigures the running process: `observe`, `ask` or `act`, `armed NAME…`, `other addresses`, or `without the
     /// cluster` until the next reload.
     pub(super) fn reload(&mut self, clauses: &str) -> Result<(), String> {
-        let (id, now) = (self.cluster.clone(), self.clock_reading());
-        let (mut moved, mut removed) = (BTreeSet::new(), false);
+        let id = self.cluster.clone();
+        let now = self.clock_reading();
+        let mut moved = BTreeSet::new();
+        let mut removed = false;
         for clause in clauses.split("; ") {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
                 ["observe"] => self.settings.mode = OperatingMode::Observe,

@@ -208,7 +208,8 @@ pub(crate) fn status(status: &ClusterStatus, at: MonotonicTime, show_all: bool, 
         lines.push(format_line(at, "incident", &text));
     }
     for decision in &status.decisions {
-        let (playbook, node) = (&decision.playbook, &decision.node);
+        let playbook = &decision.playbook;
+        let node = &decision.node;
         let (detailed, brief): (Vec<_>, Vec<_>) =
             decision.check_results.blockers.iter().partition(|blocker| verbose.contains(blocker.check));
         for blocker in detailed {

@@ -117,7 +117,8 @@ impl ScenarioRunner {
         let nodes: Vec<NodeName> = clauses.next().unwrap_or_default().split(' ').map(str::to_owned).collect();
         let mut cluster_settings = ClusterSettings { nodes: nodes.clone(), ..ClusterSettings::default() };
         cluster_settings.enabled_probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Vip).collect();
-        let (mut etcd_through_talos, mut configured) = (false, credentials::CREDENTIALS.to_vec());
+        let mut etcd_through_talos = false;
+        let mut configured = credentials::CREDENTIALS.to_vec();
         let mut connect_only = Vec::new();
         let mut settings = FleetSettings { playbooks: PLAYBOOKS.clone()?, ..FleetSettings::default() };
         for clause in clauses {

@@ -56,7 +56,8 @@ impl SimWorkers {
             }
             ["rebooted"] => machine.get_or_insert(default_machine).booted_ago = Duration::ZERO,
             ["status", "version", now] => {
-                let (versions, now) = (&mut machine.get_or_insert(default_machine).status_versions, number(now)?);
+                let versions = &mut machine.get_or_insert(default_machine).status_versions;
+                let now = number(now)?;
                 *versions = Some((versions.map_or(now, |(first, _)| first), now));
             }
             [mib, "MiB", "available"] => {

@@ -63,7 +63,8 @@ impl VmInvariantState {
         let shutting_down_since = since(reports_shutdown, earlier.shutting_down_since);
         let shutdown_observed = (earlier.shutdown_observed && !node.is_up()) || must_be_known(shutting_down_since, now);
         let observable = !guest.stopped_from_inside || shutdown_observed;
-        let (paused, off) = (node.machine == MachineState::Paused, node.machine == MachineState::Off);
+        let paused = node.machine == MachineState::Paused;
+        let off = node.machine == MachineState::Off;
         let frozen = paused || node.machine == MachineState::DiskFailed;
         VmInvariantState {
             paused,

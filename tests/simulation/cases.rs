@@ -177,7 +177,11 @@ fn check_determinism(seed: u64) -> Result<(), Failed> {
 /// Checks that a fresh engine reproduces every recording of these seeds: action by action if it starts mid-run, row by
 /// row if it starts with the process.
 fn check_recordings_replay() -> Result<(), Failed> {
-    let (mut files, mut mid_run, mut rows, mut actions, mut all_match) = (0, 0, 0, 0, true);
+    let mut files = 0;
+    let mut mid_run = 0;
+    let mut rows = 0;
+    let mut actions = 0;
+    let mut all_match = true;
     for seed in REPLAY_SEEDS {
         let dir = tempfile::tempdir()?;
         run_seed_recorded(seed, GuardSet::default(), &mut SimulationStats::default(), false, Some(dir.path()));

@@ -129,7 +129,9 @@ pub(crate) struct SimulationScript {
 
 impl fmt::Display for SimulationScript {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (nodes, vip_provider, seed) = (self.nodes, self.vip_provider, self.seed);
+        let nodes = self.nodes;
+        let vip_provider = self.vip_provider;
+        let seed = self.seed;
         write!(
             f,
             "seed {seed}: {nodes} nodes, vip by {vip_provider:?}, liveness probes {}, mode {}{}",
@@ -553,7 +555,8 @@ fn add_last_node_standing(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &
         FaultKind::Upgrade,
     ];
     let duration_secs = rng.between(60, 500);
-    let (first, survivor) = (rng.between(1, nodes), rng.between(1, nodes));
+    let first = rng.between(1, nodes);
+    let survivor = rng.between(1, nodes);
     let mut inflict = |rng: &mut SplitMix64, number: u64, kinds: &[FaultKind]| {
         let kind = rng.choose(kinds).copied().unwrap_or(FaultKind::HangApiserver);
         let fault = Fault { kind, node: format!("cp{number}") };

@@ -43,7 +43,8 @@ impl InstanceGroup {
     pub(crate) fn instance_mut(&mut self, index: usize) -> &mut SimulatedDaemon {
         if index != self.model_holder {
             let (low, high) = self.instances.split_at_mut(index.max(self.model_holder));
-            let (left, right) = (&mut low[index.min(self.model_holder)], &mut high[0]);
+            let left = &mut low[index.min(self.model_holder)];
+            let right = &mut high[0];
             std::mem::swap(&mut left.world.model, &mut right.world.model);
             self.model_holder = index;
         }

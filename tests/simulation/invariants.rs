@@ -194,7 +194,8 @@ impl InvariantChecker {
                 None => drop(self.nodes.insert(name.clone(), history)),
             }
         }
-        let (hidden, half) = (model.hidden.len(), model.nodes.len() / 2);
+        let hidden = model.hidden.len();
+        let half = model.nodes.len() / 2;
         let serves = model.nodes.keys().any(|name| !model.hidden.contains(name) && model.etcd.is_serving(name));
         self.cut_off_since = (hidden > half && serves).then(|| self.cut_off_since.unwrap_or(now));
         if model.nodes.values().any(|node| node.faults.no_space) {
@@ -432,7 +433,8 @@ impl InvariantChecker {
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
         let armed = settings.clusters.values().any(|cluster| cluster.allowed_playbooks.contains(playbook));
-        let (by_operator, repairs) = (self.operator_runs.contains(run), playbook.starts_with("repair of "));
+        let by_operator = self.operator_runs.contains(run);
+        let repairs = playbook.starts_with("repair of ");
         if repairs && settings.mode == OperatingMode::Observe {
             violations.push(("authority", format!("{} in mode observe", step.id)));
         }
@@ -548,8 +550,8 @@ impl InvariantChecker {
             let in_cooldown = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
                 now.since(*at) < limits.cooldown && counts(earlier_step)
             };
-            let (node, cluster) =
-                (within(limits.per_node.window, Some(&step.node)), within(limits.per_cluster.window, None));
+            let node = within(limits.per_node.window, Some(&step.node));
+            let cluster = within(limits.per_cluster.window, None);
             if node > limits.per_node.count as usize {
                 violations
                     .push(("budget", format!("{node} deeds on {} within {:?}", step.node, limits.per_node.window)));

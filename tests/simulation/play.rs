@@ -316,7 +316,8 @@ impl SimulatedDaemon {
             self.kill();
             return true;
         }
-        let (id, cluster) = (batch.id, batch.cluster.clone());
+        let id = batch.id;
+        let cluster = batch.cluster.clone();
         let after = match self.journal {
             JournalBehavior::Healthy => Duration::from_millis(self.rng.between(1, 4)),
             JournalBehavior::Slow(delay) => delay,
@@ -384,7 +385,8 @@ impl SimulatedDaemon {
 
 /// Restores the state from the stored batches, as a start does from the journal file.
 fn restore_state(batches: &[(MonotonicTime, JournalBatch)], now: MonotonicTime) -> SavedState {
-    let (mut saved, mut until) = (SavedState::default(), MonotonicTime(0));
+    let mut saved = SavedState::default();
+    let mut until = MonotonicTime(0);
     for (written, batch) in batches {
         restore::apply_batch(&mut saved, batch, written.since(until));
         until = *written;

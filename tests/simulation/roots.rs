@@ -75,7 +75,8 @@ pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
         .flat_map(|kind| placements.map(|(node, vip_provider)| (Fault { kind, node: node.to_owned() }, vip_provider)))
         .collect();
     let roots = defib_scenarios::play_all(&faults, |(fault, vip_provider)| longest_root(fault, *vip_provider))?;
-    let (runs, mut correct) = (faults.len(), 0);
+    let runs = faults.len();
+    let mut correct = 0;
     for ((fault, vip_provider), root) in faults.iter().zip(roots) {
         let is_correct = |(finding, node): &(&str, String)| {
             expected_findings(fault.kind).contains(finding) && [fault.node.as_str(), "cluster"].contains(&node.as_str())
@@ -98,8 +99,8 @@ pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
 fn longest_root(fault: &Fault, vip_provider: VipMode) -> Result<Option<(&'static str, String)>, String> {
     let playbooks =
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())?;
-    let (mut settings, mut model) =
-        (world::model_settings(3, OperatingMode::Observe, playbooks), ClusterModel::healthy(3, vip_provider, 1));
+    let mut settings = world::model_settings(3, OperatingMode::Observe, playbooks);
+    let mut model = ClusterModel::healthy(3, vip_provider, 1);
     if fault.kind.is_hypervisor_fault() {
         world::enable_hypervisor_probes(&mut settings);
         model = model.on_hypervisor(1);

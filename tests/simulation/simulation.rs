@@ -98,8 +98,10 @@ fn main() -> ExitCode {
 /// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
 /// found.
 fn run_seeds(regressions: &[u64], fresh: Range<u64>, guards: GuardSet) -> SimulationStats {
-    let (started, total) = (Instant::now(), regressions.len() as u64 + (fresh.end - fresh.start));
-    let (completed, failures) = (AtomicU64::new(0), AtomicU64::new(0));
+    let started = Instant::now();
+    let total = regressions.len() as u64 + (fresh.end - fresh.start);
+    let completed = AtomicU64::new(0);
+    let failures = AtomicU64::new(0);
     run_parallel(regressions.iter().copied().chain(fresh), |seed, tally| {
         let before = tally.violations.len() + tally.unrepaired.len();
         run_seed(seed, guards, tally, false);
@@ -206,7 +208,8 @@ fn run_seed_with_crash(
     let mut group = InstanceGroup::new(daemon, second);
     let mut checkers: Vec<_> = settings.iter().map(|_| InvariantChecker::default()).collect();
     let mut next = 0;
-    let (mut resolved_since_s, mut stopped_kubelets) = (None, BTreeMap::new());
+    let mut resolved_since_s = None;
+    let mut stopped_kubelets = BTreeMap::new();
     for second in 0..=script.duration_secs {
         let model = group.model();
         let resolved =

@@ -128,7 +128,8 @@ impl SimulationStats {
     /// Prints the tables, then the violations (late, so that a log tail keeps them), and last the JSON with `extra`
     /// added.
     pub(crate) fn print_report(&self, wall: Duration, extra: &[(&str, Value)]) {
-        let (wall_s, cores) = (wall.as_secs_f64(), crate::core_count());
+        let wall_s = wall.as_secs_f64();
+        let cores = crate::core_count();
         let speedup = self.virtual_s as f64 / wall_s.max(0.001);
         let speedup_per_core = speedup / cores as f64;
         print_table("faults injected", &self.faults);
@@ -176,6 +177,8 @@ fn print_table<K: std::fmt::Display>(title: &str, rows: &BTreeMap<K, u64>) {
 }
 
 fn format_duration(seconds: u64) -> String {
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
     format!("{days} d {hours} h {minutes} min")
 }

@@ -31,7 +31,8 @@ pub(crate) fn write_causes(page: &mut String) {
     }
     page.push_str("\n## Exceptions\n\n| cause | effect | explains it | why |\n|---|---|---|---|\n");
     for row in LINK_OVERRIDES {
-        let (causes, effects) = (join_names(row.causes.iter().copied()), join_names(row.effects.iter().copied()));
+        let causes = join_names(row.causes.iter().copied());
+        let effects = join_names(row.effects.iter().copied());
         let _ = writeln!(
             page,
             "| {causes} | {effects} | {} | {} |",

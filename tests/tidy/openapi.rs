@@ -25,7 +25,9 @@ struct SourceItem {
 
 /// Parses the items at this indentation.
 fn parse_items(lines: &[&str], indent: usize) -> Vec<SourceItem> {
-    let (mut parsed, mut next, mut index) = (Vec::new(), SourceItem::default(), 0);
+    let mut parsed = Vec::new();
+    let mut next = SourceItem::default();
+    let mut index = 0;
     while let Some(line) = lines.get(index).map(|line| line.trim()) {
         index += 1;
         if let Some(doc) = line.strip_prefix("///") {
@@ -122,7 +124,9 @@ impl SchemaRegistry {
     }
 
     fn object_schema(&mut self, fields: &[SourceItem], prefix: &'static str) -> Result<Value, String> {
-        let (mut properties, mut required, mut flattened) = (Map::new(), Vec::new(), Vec::new());
+        let mut properties = Map::new();
+        let mut required = Vec::new();
+        let mut flattened = Vec::new();
         for field in fields.iter().filter(|field| !field.serde.contains_key("skip")) {
             let (name, type_text) = field.line.split_once(": ").ok_or_else(|| format!("no field: {}", field.line))?;
             let name = field.serde.get("rename").map_or(name.rsplit(' ').next().unwrap_or(name), String::as_str);
@@ -257,7 +261,8 @@ fn build_document() -> Result<String, String> {
 
 #[test]
 fn openapi_document_is_up_to_date() -> Result<(), String> {
-    let (file, generated) = (repo_root().join(OPENAPI_FILE), build_document()?);
+    let file = repo_root().join(OPENAPI_FILE);
+    let generated = build_document()?;
     if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
         assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
         std::fs::write(&file, &generated).map_err(|error| format!("{OPENAPI_FILE}: {error}"))?;

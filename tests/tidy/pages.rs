@@ -22,7 +22,8 @@ fn every_path_in_the_docs_exists() -> Result<(), String> {
     let root = super::repo_root();
     let mut pages: Vec<PathBuf> = super::find_files(root.join("docs"), "md")?;
     pages.extend(["README.md", "CONTRIBUTING.md", "SECURITY.md"].map(|name| root.join(name)));
-    let (mut found, mut missing) = (0, Vec::new());
+    let mut found = 0;
+    let mut missing = Vec::new();
     for page in pages {
         let text = super::read_file(&page)?;
         for path in mentioned_paths(&text) {

@@ -84,8 +84,9 @@ fn write_findings(page: &mut String) {
 fn write_probes(page: &mut String) {
     page.push_str("\nA probe asks one target over one path. An answer older than *valid for* counts as unknown. While [watches](../talos.md) report no change, an answer stays valid, and defib asks only as often as *if unchanged* says.\n\n| probe | what it checks | every | if unchanged | deadline | valid for |\n|---|---|---|---|---|---|\n");
     for spec in PROBES {
-        let (every, deadline, max_age) =
-            (format_time(spec.interval), format_time(spec.deadline), format_time(spec.kind.max_age()));
+        let every = format_time(spec.interval);
+        let deadline = format_time(spec.deadline);
+        let max_age = format_time(spec.kind.max_age());
         let unchanged = spec.kind.watch_validity().map(format_time).unwrap_or_default();
         let _ = writeln!(
             page,
@@ -220,7 +221,8 @@ fn write_limits(page: &mut String, shipped: &[Playbook]) {
     page.push_str("\nEvery action counts against its limits, even if it failed or was cancelled. defib counts an action before it starts it. A change of the system clock does not reset a limit.\n\n## Limits of each playbook\n\nTo change one, copy the playbook and edit `limits`.\n\n| playbook | on a node | in a cluster | pause on the node after any run |\n|---|---|---|---|\n");
     for playbook in shipped.iter().filter(|playbook| !playbook.is_read_only()) {
         let PlaybookLimits { per_node, per_cluster, cooldown } = &playbook.limits;
-        let (node, cluster) = (format_window(*per_node), format_window(*per_cluster));
+        let node = format_window(*per_node);
+        let cluster = format_window(*per_cluster);
         let _ = writeln!(page, "| `{}` | {node} | {cluster} | {} |", playbook.name, format_time(*cooldown));
     }
     page.push_str("\n## Limits for all playbooks\n\n*Disruptive* actions take a whole machine down. Only their two counts can be changed, under `disruptive` in `defib.yaml`.\n\n| limit | value |\n|---|---|\n");

@@ -17,7 +17,8 @@ fn wide_line_numbers(page: &str) -> Vec<usize> {
 
 /// Returns each line split into its wrapped parts.
 fn wrap_lines(page: &str) -> Vec<Vec<String>> {
-    let (mut fenced, mut in_prose) = (false, false);
+    let mut fenced = false;
+    let mut in_prose = false;
     let parts = |line: &str| {
         let text = line.trim_start();
         let fence = text.starts_with("```");

@@ -46,7 +46,8 @@ pub(super) fn parse_sample<'l>(name: &'l str, rest: &'l [u8]) -> Option<Promethe
 /// Returns the offset of the first closing brace outside a label value.
 fn find_closing_brace(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
-    let (mut index, mut quoted) = (0, false);
+    let mut index = 0;
+    let mut quoted = false;
     loop {
         match *bytes.get(index)? {
             b'\\' if quoted => index += 1,

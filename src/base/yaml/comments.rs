@@ -7,7 +7,8 @@ use super::{YamlNode, YamlReader, YamlValue, parse};
 /// A warning for each key that has no value and is followed by `#text`. With a space after `#`, it is a real comment.
 #[must_use]
 pub fn commented_value_warnings(file: &Path, source: &str) -> Vec<String> {
-    let (root, lines) = (parse(&YamlReader::new(file, source)), source.lines().collect::<Vec<_>>());
+    let root = parse(&YamlReader::new(file, source));
+    let lines = source.lines().collect::<Vec<_>>();
     let mut warnings = Vec::new();
     if let Some(root) = &root {
         collect_warnings(root, &lines, &mut warnings);
@@ -21,7 +22,8 @@ fn collect_warnings(node: &YamlNode, lines: &[&str], warnings: &mut Vec<String>)
         YamlValue::List(items) => items.iter().for_each(|item| collect_warnings(item, lines, warnings)),
         YamlValue::Map(entries) => {
             for entry in entries {
-                let (key, line) = (&entry.key, entry.position.line);
+                let key = &entry.key;
+                let line = entry.position.line;
                 let text = lines.get(line - 1).copied().unwrap_or_default();
                 if matches!(entry.value.value, YamlValue::Null) && has_comment_as_value(text, entry.position.column) {
                     warnings.push(format!(

@@ -62,7 +62,8 @@ impl YamlError {
 /// Returns the first invisible character of a line with its column. Ignores comments and quoted text, where it is
 /// harmless.
 pub(super) fn find_invisible(line: &str) -> Option<(usize, char)> {
-    let (mut quote, mut previous) = (None, ' ');
+    let mut quote = None;
+    let mut previous = ' ';
     for (index, character) in line.chars().enumerate() {
         match (quote, character) {
             (None, '#') if previous == ' ' || previous == '\t' => return None,

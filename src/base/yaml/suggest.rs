@@ -36,7 +36,8 @@ pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
 
 /// How many letters must be inserted, removed, replaced, or swapped with their neighbour.
 fn edit_distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().take(MAX_CHARS).collect(), b.chars().take(MAX_CHARS).collect());
+    let a: Vec<char> = a.chars().take(MAX_CHARS).collect();
+    let b: Vec<char> = b.chars().take(MAX_CHARS).collect();
     let mut before: Vec<usize> = Vec::new();
     let mut above: Vec<usize> = (0..=b.len()).collect();
     for i in 1..=a.len() {

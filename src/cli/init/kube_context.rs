@@ -60,7 +60,8 @@ pub(super) fn from_default_kubeconfigs(cluster: &str) -> Option<SelectedKubeCont
 /// The context of `cluster`, or else the current context. Of several, a direct one is preferred, then the current one.
 pub(super) fn read_context(file: &Path, cluster: &str) -> Result<SelectedKubeContext, YamlErrors> {
     let source = yaml::read_text(file, kubeconfig::MAX_BYTES)?;
-    let (walk, cluster) = (YamlReader::new(file, &source), sanitize_cluster_name(cluster));
+    let walk = YamlReader::new(file, &source);
+    let cluster = sanitize_cluster_name(cluster);
     let selected = yaml::parse(&walk).and_then(|root| {
         let rank = |candidate: &&str| {
             // The problems of a context that is not chosen are not reported.

@@ -67,8 +67,8 @@ async fn fetch_node_addresses(
     plane: &DiscoveredControlPlane,
     talos: &TalosCredential,
 ) -> Option<Vec<(DiscoveredNode, Vec<IpAddr>)>> {
-    let (credential, deadline) =
-        (Arc::new(CredentialCache::new(ConfigFileCredential::new(talos))), Instant::now() + DISCOVERY_TIMEOUT);
+    let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
+    let deadline = Instant::now() + DISCOVERY_TIMEOUT;
     let mut queries = JoinSet::new();
     for node in plane.nodes.iter().cloned() {
         let machine =

@@ -178,7 +178,8 @@ impl RecoverSession<'_> {
             return Ok(());
         }
         if !is_interactive(args) {
-            let (class, node) = (&plan.class, &plan.node);
+            let class = &plan.class;
+            let node = &plan.node;
             return Err(format!("an action that is {class} demands the node's name: say --confirm {node}"));
         }
         let prompt = format!("Run {} on {} of cluster {}", plan.playbook, plan.node, self.cluster);

@@ -130,7 +130,8 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
         let text = format!("defib started again before {run} had reserved anything; nothing was done");
         return RecoverOutcome::new(CliExit::Blocked, "held", text);
     };
-    let (action, node) = (&intent.action, &intent.node);
+    let action = &intent.action;
+    let node = &intent.node;
     unknown(match intent.outcome {
         Some(IntentOutcome::Done) => {
             format!("defib started again: {run} did {action} on {node}; whether it helped, `defib status` tells")
@@ -186,7 +187,8 @@ mod tests {
         assert!(text.contains("whether restart-service kubelet on cp1 was done is unknown"), "{text}");
         let (exit, result, text) = outcome_of("R-8");
         assert_eq!((exit, result), (CliExit::Blocked, "held"), "{text}");
-        let (outcome, detail) = (IntentOutcome::Done, String::new());
+        let outcome = IntentOutcome::Done;
+        let detail = String::new();
         let ended = OutcomeRow { step: "prod/R-7/2".to_owned(), outcome, detail, ended_at_ms: 2 };
         append_and_wait(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
         let (exit, _, text) = outcome_of("R-7");

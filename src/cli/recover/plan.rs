@@ -28,7 +28,9 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
         state.findings.iter().filter(|finding| finding.key.finding == defib_engine::diagnosis::SAFETY_NET_BROKEN);
     lines.extend(broken.map(|finding| format!("  ! {}", finding.text)));
     if let Some(harm) = &state.harm {
-        let (run, playbook, node) = (&harm.run, &harm.playbook, &harm.node);
+        let run = &harm.run;
+        let playbook = &harm.playbook;
+        let node = &harm.node;
         lines.push(format!("  ! DEFIB HAS STOPPED ACTING here. After {run} ({playbook} on {node}): {}", harm.text));
     }
     for pause in &state.pauses {

@@ -67,8 +67,8 @@ impl RecoverSession<'_> {
             Ok(options) => options,
             Err(error) => return self.report_lost_daemon(&error),
         };
-        let (mut progress, mut step) =
-            (RecoverProgress::default(), RecoverStep::Prompt(Box::new(initial.clone()), false));
+        let mut progress = RecoverProgress::default();
+        let mut step = RecoverStep::Prompt(Box::new(initial.clone()), false);
         let mut outcome = loop {
             step = match step {
                 RecoverStep::Finish(outcome) => break outcome,
@@ -158,7 +158,8 @@ impl RecoverSession<'_> {
         mut consent: OperatorConsent,
         progress: &mut RecoverProgress,
     ) -> Result<RecoverStep, DaemonClientError> {
-        let (mut idle_since, mut last_message) = (None, String::new());
+        let mut idle_since = None;
+        let mut last_message = String::new();
         loop {
             let options = self.fetch_options().await?;
             let state = &options.state;

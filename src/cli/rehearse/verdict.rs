@@ -338,8 +338,8 @@ impl RehearsalVerdict {
                 Some(ms) => format_seconds(ms),
             };
             let since = if self.counted_from_fault_end { "the cause was gone" } else { "the first fault" };
-            let (with_defib, baseline) =
-                (format_recovery(self.restored_ms), format_recovery(self.baseline_restored_ms));
+            let with_defib = format_recovery(self.restored_ms);
+            let baseline = format_recovery(self.baseline_restored_ms);
             let ratio = match self.ratio {
                 Some(ratio) if ratio >= MIN_SIGNIFICANT_RATIO => {
                     format!("without defib {baseline} ({ratio:.1} times as long)")

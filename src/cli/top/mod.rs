@@ -75,10 +75,12 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
 async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()> {
     // Install the handlers first: an unhandled signal would leave the terminal in raw mode.
     let mut shutdown = listen_for_signals().map_err(io::Error::other)?;
-    let (mut sigquit, mut resized) = (signal(SignalKind::quit())?, signal(SignalKind::window_change())?);
+    let mut sigquit = signal(SignalKind::quit())?;
+    let mut resized = signal(SignalKind::window_change())?;
     let raw_mode = RawModeGuard::acquire()?;
     let mut terminal = Terminal::new(AnsiBackend::new(output::uses_color()))?;
-    let (mut keys, mut watch) = (keys::spawn_key_reader(), TopState::default());
+    let mut keys = keys::spawn_key_reader();
+    let mut watch = TopState::default();
     let (response_tx, mut responses) = mpsc::channel(1);
     tokio::spawn(poll_daemon(DaemonClient::new(&config.journal_dir).quiet(), response_tx));
     loop {
@@ -107,7 +109,8 @@ type DaemonUpdate = Result<(Vec<ClusterStateJson>, Vec<EventRecordJson>), Daemon
 
 /// Polls the daemon for its states and new records, one request at a time.
 async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdate>) {
-    let (mut process, mut after) = (String::new(), 0);
+    let mut process = String::new();
+    let mut after = 0;
     loop {
         let started = Instant::now();
         let mut response = client.get::<Vec<ClusterStateJson>>("status").await.map(|states| (states, Vec::new()));

@@ -50,7 +50,9 @@ pub(super) struct ClusterRenderer<'a> {
 impl ClusterRenderer<'_> {
     /// Lays out the overview in `rows` rows.
     pub(super) fn overview(&self, rows: usize) -> ViewSections {
-        let (above, mut middle, mut below) = (self.banner(), self.diagnosis(), self.activity());
+        let above = self.banner();
+        let mut middle = self.diagnosis();
+        let mut below = self.activity();
         let nodes = self.state.nodes.len().max(1);
         let mut spare = rows.saturating_sub(above.len() + middle.len() + below.len() + nodes + 2);
         let show_graphs = spare >= nodes + 2;
@@ -183,7 +185,8 @@ impl ClusterRenderer<'_> {
             framed(line(title, BOLD), lines, StyledLine::default(), width)
         };
         let event_line = |event: &TopEvent| concat_lines([event_prefix(event), line(&event.line.text, PLAIN)]);
-        let (events, limits) = (self.events().take(rows).map(event_line).collect(), self.limit_gauges());
+        let events = self.events().take(rows).map(event_line).collect();
+        let limits = self.limit_gauges();
         if self.width < WIDE_LAYOUT_WIDTH || limits.is_empty() {
             return panel("events", events, self.width);
         }

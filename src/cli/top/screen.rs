@@ -107,7 +107,8 @@ impl TopScreen {
     }
 
     fn render(&mut self, watch: &TopState, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
-        let (state, stale_reason) = (watch.states.get(self.selected_index(watch)), watch.stale_reason(now));
+        let state = watch.states.get(self.selected_index(watch));
+        let stale_reason = watch.stale_reason(now);
         if width < MIN_SCREEN_SIZE.0 || height < MIN_SCREEN_SIZE.1 {
             let stale = stale_reason.map(|_| line("STALE", BADGE.fg(Color::Red)));
             let model = state.filter(|state| state.simulated).map(|_| line("MODEL", BADGE));

@@ -28,7 +28,8 @@ pub(super) struct RawModeGuard {
 impl RawModeGuard {
     pub(super) fn acquire() -> io::Result<RawModeGuard> {
         let guard = RawModeGuard { original: tcgetattr(io::stdin())? };
-        let (original, previous_hook) = (guard.original.clone(), std::panic::take_hook());
+        let original = guard.original.clone();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             restore_terminal(&original);
             previous_hook(panic);
@@ -104,7 +105,8 @@ impl Backend for AnsiBackend {
     type Error = io::Error;
 
     fn draw<'a, I: Iterator<Item = (u16, u16, &'a Cell)>>(&mut self, cells: I) -> io::Result<()> {
-        let (mut next, mut style) = (None, None);
+        let mut next = None;
+        let mut style = None;
         for (x, y, cell) in cells {
             if next.replace((x + 1, y)) != Some((x, y)) {
                 let _ = write!(self.frame, "\x1b[{};{}H", y + 1, x + 1);

@@ -37,7 +37,8 @@ fn healthy(name: &str) -> ClusterStateJson {
 
 /// Returns a cluster whose outage began 64 seconds ago.
 fn outage(name: &str) -> ClusterStateJson {
-    let (mut state, some) = (healthy(name), |text: &str| Some(text.to_owned()));
+    let mut state = healthy(name);
+    let some = |text: &str| Some(text.to_owned());
     let headline = &mut state.headline;
     (headline.state, headline.since_ms, headline.sentence) =
         (HealthLevel::Outage, Some(36_000), "Nothing can be written.".to_owned());
@@ -56,7 +57,8 @@ fn outage(name: &str) -> ClusterStateJson {
     state.findings = vec![serde_json::from_value(hung).unwrap()];
     state.metrics.get_mut("cp1").unwrap().fsync_p99_ms = Some(900.0);
     state.metrics.get_mut("cp3").unwrap().fsync_p99_ms = None;
-    let (playbook, scope) = ("restart-kubelet".to_owned(), "cp1".to_owned());
+    let playbook = "restart-kubelet".to_owned();
+    let scope = "cp1".to_owned();
     state.limits = vec![RunLimitJson {
         playbook,
         scope,

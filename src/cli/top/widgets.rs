@@ -98,7 +98,8 @@ pub(super) fn justify(left: StyledLine, right: StyledLine, width: usize) -> Styl
 /// Places two blocks side by side. `width` is the width of the left one.
 pub(super) fn side_by_side(left: Vec<StyledLine>, width: usize, right: Vec<StyledLine>) -> Vec<StyledLine> {
     let rows = left.len().max(right.len());
-    let (mut left, mut right) = (left.into_iter(), right.into_iter());
+    let mut left = left.into_iter();
+    let mut right = right.into_iter();
     (0..rows)
         .map(|_| concat_lines([fit_width(left.next().unwrap_or_default(), width), right.next().unwrap_or_default()]))
         .collect()
@@ -108,7 +109,8 @@ pub(super) fn side_by_side(left: Vec<StyledLine>, width: usize, right: Vec<Style
 pub(super) fn framed(title: StyledLine, lines: Vec<StyledLine>, footer: StyledLine, width: usize) -> Vec<StyledLine> {
     let inner = width.saturating_sub(4);
     let edge = |left: &str, label: StyledLine, right: &str| {
-        let (length, blank) = (label.width().min(inner), if label.width() == 0 { "─" } else { " " });
+        let length = label.width().min(inner);
+        let blank = if label.width() == 0 { "─" } else { " " };
         let rest = format!("{blank}{}{right}", "─".repeat(inner - length));
         concat_lines([line(format!("{left}{blank}"), DIM), fit_width(label, length), line(rest, DIM)])
     };
@@ -170,7 +172,9 @@ pub(super) fn format_latency(ms: Option<f64>) -> String {
 
 /// `1:04` or `2:01:04`.
 pub(super) fn format_clock(duration: Duration) -> String {
-    let (hours, minutes, seconds) = (duration.as_secs() / 3600, duration.as_secs() / 60 % 60, duration.as_secs() % 60);
+    let hours = duration.as_secs() / 3600;
+    let minutes = duration.as_secs() / 60 % 60;
+    let seconds = duration.as_secs() % 60;
     if hours == 0 { format!("{minutes}:{seconds:02}") } else { format!("{hours}:{minutes:02}:{seconds:02}") }
 }
 

@@ -121,7 +121,8 @@ impl FallbackListener {
 
 /// Accepts connections until the route senders are dropped.
 pub(super) async fn serve(fallback: Arc<FallbackListener>, mut routes: watch::Receiver<ApiRoute>) {
-    let (accept_routes, mut shutdown) = (routes.clone(), routes.clone());
+    let accept_routes = routes.clone();
+    let mut shutdown = routes.clone();
     tokio::select! {
         () = wait_closed(&mut shutdown) => {}
         () = accept_loop(&fallback, &accept_routes) => {}
@@ -149,7 +150,8 @@ async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<
             reset_on_drop(&stream);
             continue;
         };
-        let (fallback, routes) = (Arc::clone(fallback), routes.clone());
+        let fallback = Arc::clone(fallback);
+        let routes = routes.clone();
         tokio::spawn(async move {
             forward_connection(&fallback, stream, routes).await;
             drop(permit);
@@ -283,8 +285,9 @@ mod tests {
         for greeting in [&b""[..], b"hello"] {
             let mut client = TcpStream::connect(fallback.listen).await.unwrap();
             client.write_all(greeting).await.unwrap();
-            let (stream, fallback, routes) =
-                (listener.accept().await.unwrap().0, Arc::clone(&fallback), routes.clone());
+            let stream = listener.accept().await.unwrap().0;
+            let fallback = Arc::clone(&fallback);
+            let routes = routes.clone();
             tokio::spawn(async move { forward_connection(&fallback, stream, routes).await });
             clients.push(client);
         }

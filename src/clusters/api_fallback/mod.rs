@@ -104,7 +104,8 @@ fn reuse_or_create<Settings: Clone + PartialEq>(
     tasks: &mut Vec<PendingFallbackTask<Settings>>,
 ) -> FallbackTaskHandle<Settings> {
     old.filter(|old| old.settings == settings).cloned().unwrap_or_else(|| {
-        let (routes, alive) = (watch::channel(route.clone()), watch::channel(()));
+        let routes = watch::channel(route.clone());
+        let alive = watch::channel(());
         tasks.push(PendingFallbackTask { settings: settings.clone(), routes: routes.1, alive: alive.0 });
         FallbackTaskHandle { settings, routes: routes.0, alive: alive.1 }
     })
@@ -130,8 +131,9 @@ impl ApiFallbacks {
         clusters: &[ClusterConfig],
         saved: &BTreeMap<ClusterId, ApiRoute>,
     ) -> std::io::Result<ApiFallbacks> {
-        let (mut fallbacks, mut changes, empty) =
-            (ApiFallbacks::default(), FallbackTaskChanges::default(), ClusterFallback::default());
+        let mut fallbacks = ApiFallbacks::default();
+        let mut changes = FallbackTaskChanges::default();
+        let empty = ClusterFallback::default();
         for cluster in clusters.iter().filter(|cluster| cluster.api_fallback.is_some()) {
             let old = self.clusters.get(&cluster.name).unwrap_or(&empty);
             let route = old.route_senders().next().map(|routes| routes.borrow().clone());
@@ -175,7 +177,8 @@ fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<ListenerS
     for plan in
         listeners.iter_mut().map(|listener| &mut listener.settings).filter(|plan| plan.max_connections > per_listener)
     {
-        let (cluster, configured) = (&plan.cluster, plan.max_connections);
+        let cluster = &plan.cluster;
+        let configured = plan.max_connections;
         tracing::warn!(
             cluster,
             asked = configured,

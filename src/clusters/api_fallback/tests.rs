@@ -19,7 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Reserves a port and listens on it at each of these addresses.
 async fn bind_listeners(addresses: &[[u8; 4]]) -> (u16, Vec<TcpListener>) {
-    let (port, mut listeners) = (defib_harness::reserve_port(), Vec::new());
+    let port = defib_harness::reserve_port();
+    let mut listeners = Vec::new();
     for &address in addresses {
         listeners.push(TcpListener::bind(SocketAddr::from((address, port))).await.unwrap());
     }
@@ -353,7 +354,8 @@ async fn a_reload_cuts_connections_only_if_the_listener_or_the_nodes_change() {
 #[tokio::test]
 async fn new_listener_starts_after_old_one_stops() {
     let (alive, old) = watch::channel(());
-    let (routes, new) = (watch::channel(ApiRoute::default()), watch::channel(()));
+    let routes = watch::channel(ApiRoute::default());
+    let new = watch::channel(());
     let mut fixture = FallbackFixture::new(1, 8, ApiRoute::default()).await;
     let address = fixture.nodes[0].as_ref().unwrap().local_addr().unwrap();
     fixture.stop_node(1);

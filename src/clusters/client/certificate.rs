@@ -218,8 +218,12 @@ fn parse_time(tag: u8, text: &str) -> Option<SystemTime> {
         return None;
     }
     let (date, clock) = text.split_at(8);
-    let (year, month, day) = (&date[..4], &date[4..6], &date[6..]);
-    let (hour, minute, rest) = (&clock[..2], &clock[2..4], &clock[4..]);
+    let year = &date[..4];
+    let month = &date[4..6];
+    let day = &date[6..];
+    let hour = &clock[..2];
+    let minute = &clock[2..4];
+    let rest = &clock[4..];
     humantime::parse_rfc3339(&format!("{year}-{month}-{day}T{hour}:{minute}:{rest}")).ok()
 }
 

@@ -193,8 +193,10 @@ impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
         deadline: AwakeInstant,
         report: C,
     ) -> impl Future<Output = Result<(Speaker, DisconnectNotifier), ProbeError>> + Send + use<Speaker, C> {
-        let (address, make_client, open, notifier) =
-            (self.address, self.make_client, Arc::clone(&self.open), self.on_disconnect.notifier());
+        let address = self.address;
+        let make_client = self.make_client;
+        let open = Arc::clone(&self.open);
+        let notifier = self.on_disconnect.notifier();
         async move {
             let connecting = async {
                 let (channel, certificate) = dial(address, &config, deadline, notifier.clone(), report).await?;
@@ -337,7 +339,8 @@ impl MonitoredStream {
 
 impl AsyncRead for MonitoredStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (before, capacity) = (buffer.filled().len(), buffer.remaining());
+        let before = buffer.filled().len();
+        let capacity = buffer.remaining();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         match &read {
             Poll::Ready(Ok(())) if capacity == 0 || buffer.filled().len() > before => {}

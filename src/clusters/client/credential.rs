@@ -68,14 +68,16 @@ impl ConfigFileCredential {
     /// The credential in a talosconfig. Nothing is opened yet.
     #[must_use]
     pub fn new(talos: &TalosCredential) -> ConfigFileCredential {
-        let (file, context) = (talos.talosconfig.clone(), talos.context.clone());
+        let file = talos.talosconfig.clone();
+        let context = talos.context.clone();
         ConfigFileCredential { file, context, load: talos::load_credential, cached: Mutex::default() }
     }
 
     /// The credential of a kubeconfig's user. Nothing is opened yet.
     #[must_use]
     pub fn from_kubeconfig(user: &KubeconfigUser) -> ConfigFileCredential {
-        let (file, context) = (user.kubeconfig.clone(), user.context.clone());
+        let file = user.kubeconfig.clone();
+        let context = user.context.clone();
         ConfigFileCredential { file, context, load: kubeconfig::load_credential, cached: Mutex::default() }
     }
 

@@ -200,10 +200,12 @@ impl CredentialCache {
         if let Some(started_at) = started_at {
             return Ok(started_at);
         }
-        let (source, state) = (Arc::clone(&self.source), Arc::clone(&self.state));
+        let source = Arc::clone(&self.source);
+        let state = Arc::clone(&self.state);
         let thread = std::thread::Builder::new().name("credential".to_owned()).stack_size(READER_STACK_BYTES);
         let spawned = thread.spawn(move || {
-            let (auth, metadata) = (source.read(), source.metadata());
+            let auth = source.read();
+            let metadata = source.metadata();
             state.send_modify(|state| state.record_read(auth, metadata));
         });
         if let Err(error) = spawned {

@@ -43,8 +43,9 @@ pub async fn dial_first(addresses: &[SocketAddr], deadline: AwakeInstant) -> Res
     if let [address] = addresses {
         return dial(*address, deadline).await;
     }
-    let (mut untried, mut attempts, mut last_error) =
-        (addresses.iter(), JoinSet::new(), ProbeFailure::Unreachable.into());
+    let mut untried = addresses.iter();
+    let mut attempts = JoinSet::new();
+    let mut last_error = ProbeFailure::Unreachable.into();
     loop {
         if let Some(address) = untried.next() {
             attempts.spawn(dial(*address, deadline));

@@ -128,7 +128,8 @@ impl ControlPlaneEndpoint {
     /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
     /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
     pub async fn prepare(&self, deadline: AwakeInstant) {
-        let (now, addresses) = (AwakeInstant::now(), self.addresses(deadline).await);
+        let now = AwakeInstant::now();
+        let addresses = self.addresses(deadline).await;
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
         let (true, Some(credential), Ok(addresses)) = (is_due, &self.credential, addresses) else { return };
         self.state().port_lookup_at = Some(now + PORT_LOOKUP_INTERVAL);

@@ -100,7 +100,8 @@ async fn scan_response(
     let status = response.status().as_u16();
     let mut body = response.into_body();
     let mut scanner = MetricsScanner::new(names);
-    let (mut total_bytes, mut error_body) = (0, Vec::new());
+    let mut total_bytes = 0;
+    let mut error_body = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| classify_hyper_error(&error))?;
         let Some(chunk) = frame.data_ref() else { continue };

@@ -58,7 +58,8 @@ pub(super) fn load_credential_with_server(
 }
 
 fn server_endpoints(walk: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<String>> {
-    let (name, cluster) = (yaml::quote_value(context.cluster.0), context.cluster.1);
+    let name = yaml::quote_value(context.cluster.0);
+    let cluster = context.cluster.1;
     if let Some((key, node)) = UNSUPPORTED_CLUSTER_KEYS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
         walk.error(node.position, format!("defib does not support {key}: give the cluster {name} its direct server"));
         return None;
@@ -81,7 +82,8 @@ fn load_context(
     let walk = YamlReader::new(file, &source);
     let parts = yaml::parse(&walk).and_then(|root| {
         let context = resolve_context(&walk, &root, context_name)?;
-        let (ca, key_pair) = (ca_source(&walk, file, &context), key_pair_sources(&walk, file, &context));
+        let ca = ca_source(&walk, file, &context);
+        let key_pair = key_pair_sources(&walk, file, &context);
         let endpoints = read_endpoints(&walk, &context);
         let (certificate, key) = key_pair?;
         Some(([ca?, certificate, key], endpoints?))
@@ -121,8 +123,8 @@ fn key_pair_sources(
         walk.error(context.fields.position, text);
         return None;
     };
-    let (certificate, key) =
-        (pem_source(walk, file, user, "client-certificate"), pem_source(walk, file, user, "client-key"));
+    let certificate = pem_source(walk, file, user, "client-certificate");
+    let key = pem_source(walk, file, user, "client-key");
     match (certificate, key) {
         (Some(certificate), Some(key)) => Some((certificate?, key?)),
         _ => {

@@ -305,8 +305,9 @@ async fn establish_connection(
         .await
         .map_err(|error| classify_hyper_error(&error))?;
     let in_flight = Arc::new(AtomicBool::new(false));
-    let (driver_disconnect, driver_in_flight, address) =
-        (disconnect_handle.clone(), Arc::clone(&in_flight), host.clone());
+    let driver_disconnect = disconnect_handle.clone();
+    let driver_in_flight = Arc::clone(&in_flight);
+    let address = host.clone();
     let driver = tokio::spawn(async move {
         if let Err(error) = connection.await {
             tracing::trace!(%address, %error, "a held connection ended");

@@ -81,8 +81,11 @@ impl ApiServerClient {
 fn parse_node_table(body: &str) -> Option<Vec<ListedNode>> {
     let table: NodeTable = serde_json::from_str(body).ok()?;
     let column = |name: &str| table.column_definitions.iter().position(|column| column.name == name);
-    let (name, status) = (column("Name")?, column("Status")?);
-    let (roles, version, address) = (column("Roles"), column("Version"), column("Internal-IP"));
+    let name = column("Name")?;
+    let status = column("Status")?;
+    let roles = column("Roles");
+    let version = column("Version");
+    let address = column("Internal-IP");
     let parse_row = |row: &NodeTableRow| {
         let cell = |index: Option<usize>| row.cells.get(index?)?.as_str();
         let cell_contains =
@@ -112,7 +115,8 @@ mod tests {
             {"name":"Age"},{"name":"Version"},{"name":"Internal-IP"}],"rows":[
             {"cells":["cp1","Ready","control-plane,etcd","9d","v1.34.4","192.0.2.1"],"object":null},
             {"cells":["w1","NotReady,SchedulingDisabled","<none>","9d","","<none>"],"object":null}]}"#;
-        let (address, version) = (Some([192, 0, 2, 1].into()), Some("v1.34.4".to_owned()));
+        let address = Some([192, 0, 2, 1].into());
+        let version = Some("v1.34.4".to_owned());
         let first = NodeDetails { address, version, cordoned: false, control_plane: true };
         let second = NodeDetails { cordoned: true, ..NodeDetails::default() };
         let listed = |name: &str, ready, details| ListedNode { name: name.to_owned(), ready, details };

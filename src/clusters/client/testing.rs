@@ -141,7 +141,8 @@ impl LoopbackServer {
     ) -> LoopbackServer {
         let serve = Arc::new(serve);
         LoopbackServer::tcp(move |stream| {
-            let (acceptor, serve) = (acceptor.clone(), Arc::clone(&serve));
+            let acceptor = acceptor.clone();
+            let serve = Arc::clone(&serve);
             async move {
                 if let Ok(stream) = acceptor.accept(stream).await {
                     serve(stream).await;

@@ -138,7 +138,8 @@ type FileStamps = [Option<defib_base::file::FileStamp>; 3];
 /// # Errors
 /// [`TlsCredentialError`] if they cannot be read or do not match.
 pub fn load_certified_key(certificate: PemSource, key: PemSource) -> Result<CertifiedKey, TlsCredentialError> {
-    let (chain, blocks) = (certificate.certificates()?, key.blocks()?);
+    let chain = certificate.certificates()?;
+    let blocks = key.blocks()?;
     build_certified_key(chain, blocks, &certificate, &key)
 }
 
@@ -217,7 +218,9 @@ fn build_certified_key(
     certificate: &PemSource,
     key: &PemSource,
 ) -> Result<CertifiedKey, TlsCredentialError> {
-    let (certificate, key, found) = (certificate.path().clone(), key.path().clone(), pem::join_labels(&blocks));
+    let certificate = certificate.path().clone();
+    let key = key.path().clone();
+    let found = pem::join_labels(&blocks);
     key_pair::match_key_pair(chain, blocks).map_err(|error| match error {
         KeyPairError::NoKey => TlsCredentialError::MissingBlock { file: key, expected: "private key", found },
         KeyPairError::Encrypted => TlsCredentialError::EncryptedKey(key),

@@ -31,12 +31,14 @@ pub(super) async fn run(
         })
     };
     let transfer = async || -> Result<StepOutcome, StepOutcome> {
-        let (leader, successor) = (member(from)?, member(to)?);
+        let leader = member(from)?;
+        let successor = member(to)?;
         let fetch_status = async |name: &str, member: &EtcdMemberClient| {
             let status = member.status(STATUS_TIMEOUT).await;
             status.map_err(|error| StepOutcome::Failed(format!("{name} does not answer: {error}")))
         };
-        let (leader_status, successor_status) = (fetch_status(from, leader).await?, fetch_status(to, successor).await?);
+        let leader_status = fetch_status(from, leader).await?;
+        let successor_status = fetch_status(to, successor).await?;
         check_preconditions(from, &leader_status, to, &successor_status).map_err(StepOutcome::Failed)?;
         Ok(match leader.move_leader(successor_status.member_id, deadline).await {
             Ok(()) => StepOutcome::Done(format!("{to} leads")),

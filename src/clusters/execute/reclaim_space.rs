@@ -72,7 +72,8 @@ async fn reclaim(
         completed.push(format!("{name} defragmented"));
     }
     let after = fetch_statuses(members).await.map_err(StepError::Failed)?;
-    let (size_before, size_after) = (largest_db_size(&before), largest_db_size(&after));
+    let size_before = largest_db_size(&before);
+    let size_after = largest_db_size(&after);
     let sizes = format!("{} MiB of {} MiB are left", size_after / MIB, size_before / MIB);
     if size_after.saturating_mul(100) > size_before.saturating_mul(REMAINING_PERCENT_MAX) {
         let reason = format!("{sizes}: it is in use, so NOSPACE stays; delete something or raise the quota");

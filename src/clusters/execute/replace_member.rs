@@ -141,8 +141,8 @@ async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerM
         reported_id = member.status(STATUS_TIMEOUT).await.ok().map(|status| status.member_id);
     }
     let reports: Vec<_> = responses.iter().map(|((name, _), status, list)| (name.as_str(), status, list)).collect();
-    let (target_id, removed_corrupt_ids) =
-        (identify_target_member(&reports, reported_id)?, removed_corrupt_members(&reports));
+    let target_id = identify_target_member(&reports, reported_id)?;
+    let removed_corrupt_ids = removed_corrupt_members(&reports);
     // A follower before the leader, the most up-to-date one first.
     responses.sort_by_key(|(_, status, _)| (status.leader == status.member_id, u64::MAX - status.applied_index));
     Ok(PeerMembership {
@@ -303,8 +303,8 @@ mod tests {
     #[test]
     fn finds_alarm_of_removed_member() {
         let list = vec![(1, false), (2, false)];
-        let (first, second) =
-            (status(1, &[CORRUPT]), status(2, &[CORRUPT, "memberID:2 alarm:CORRUPT ", "alarm:CORRUPT"]));
+        let first = status(1, &[CORRUPT]);
+        let second = status(2, &[CORRUPT, "memberID:2 alarm:CORRUPT ", "alarm:CORRUPT"]);
         assert_eq!(removed_corrupt_members(&[("cp1", &first, &list), ("cp2", &second, &list)]), [3]);
         assert_eq!(removed_corrupt_members(&[("cp1", &status(1, &[]), &list)]), [0; 0]);
     }
@@ -331,7 +331,8 @@ mod tests {
         let learner = vec![(1, false), (2, true)];
         let result = identify_target_member(&[("cp1", &healthy(1), &learner), ("cp2", &healthy(2), &learner)], None);
         assert_eq!(result.unwrap_err(), "member 2 is a learner");
-        let (first, second) = (vec![(1, false), (2, false)], vec![(1, false)]);
+        let first = vec![(1, false), (2, false)];
+        let second = vec![(1, false)];
         assert!(identify_target_member(&[("cp1", &healthy(1), &first), ("cp2", &healthy(2), &second)], None).is_err());
         assert!(identify_target_member(&[], None).is_err());
     }

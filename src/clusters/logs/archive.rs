@@ -138,7 +138,8 @@ impl IncidentLogArchiver {
 impl StreamArchive {
     /// Copies the newest existing lines, using at most half of the quota.
     fn copy_backlog(&mut self, log_dir: &LogDirectory) -> io::Result<()> {
-        let (mut newest, mut bytes) = (VecDeque::new(), 0);
+        let mut newest = VecDeque::new();
+        let mut bytes = 0;
         for line in self.source.by_ref().filter(is_evidence) {
             let encoded = line?.to_json_line();
             bytes += encoded.len() as u64;
@@ -177,7 +178,8 @@ fn is_evidence(line: &io::Result<LogLine>) -> bool {
 
 /// Returns an archive's last modification time and disk usage.
 fn measure_archive(archive_dir: &Path) -> io::Result<(i64, u64)> {
-    let (mut last_ms, mut bytes) = (0, 0);
+    let mut last_ms = 0;
+    let mut bytes = 0;
     for (_, node) in super::list_logs(archive_dir)? {
         for file in list_dir(node.as_ref())?.iter().filter_map(|file| file.metadata().ok()) {
             (last_ms, bytes) = (last_ms.max(modified_ms(&file)), bytes + disk_usage(file.len()));

@@ -86,8 +86,9 @@ impl LogLine {
             _ => None,
         };
         let mut text = take_string("msg")?.trim_end().to_owned();
-        let (level, time, service) =
-            (take_string("talos-level"), take_string("talos-time"), take_string("talos-service"));
+        let level = take_string("talos-level");
+        let time = take_string("talos-time");
+        let service = take_string("talos-service");
         let facility = if service.is_none() { take_string("facility") } else { None };
         let kernel = facility.map(|facility| {
             let [seq, ..] = ["seq", "clock", "priority"].map(|name| fields.remove(name));

@@ -100,7 +100,8 @@ impl StreamCursor {
     /// Reads the next chunk. Returns `false` if there is none.
     fn read_chunk(&mut self) -> io::Result<bool> {
         // List the segments before reading: a segment with a successor in the list receives no more lines.
-        let (numbers, first) = (self.log.segment_numbers(self.stream)?, self.segment_number);
+        let numbers = self.log.segment_numbers(self.stream)?;
+        let first = self.segment_number;
         for number in numbers.into_iter().filter(|number| *number >= first) {
             if number > self.segment_number {
                 (self.segment_number, self.offset) = (number, 0);

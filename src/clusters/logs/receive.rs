@@ -170,7 +170,8 @@ impl LogReceiver {
     async fn run_maintenance(&self) -> Infallible {
         loop {
             {
-                let (mut state, now) = (self.lock_state(), self.clock.now());
+                let mut state = self.lock_state();
+                let now = self.clock.now();
                 state.sender_states.retain(|_, sender| {
                     now.mono.since(sender.tcp.updated_at.max(sender.udp.updated_at)) < SENDER_IDLE_TTL
                 });
@@ -210,7 +211,8 @@ impl LogReceiver {
     /// Accepts connections. Above a sender's limit, that sender's oldest connection is closed. Above the global limit,
     /// the oldest connection with the lowest priority is closed, or the new one if none has a lower priority.
     async fn accept_connections(self: &Arc<Self>, listener: TcpListener) -> Infallible {
-        let (mut tasks, mut open) = (JoinSet::new(), Vec::<(IpAddr, AbortHandle)>::new());
+        let mut tasks = JoinSet::new();
+        let mut open = Vec::<(IpAddr, AbortHandle)>::new();
         let mut warned_at: Option<MonotonicTime> = None;
         loop {
             let Ok((stream, from)) = listener.accept().await else {
@@ -234,7 +236,8 @@ impl LogReceiver {
                     open.iter().enumerate().map(|(index, (from, _))| (self.senders.priority(*from), index)).min();
                 let evicted = lowest.filter(|(priority, _)| *priority < self.senders.priority(from));
                 let evicted = evicted.map(|(_, index)| open.remove(index)).inspect(|(_, task)| task.abort());
-                let (closed, now) = (evicted.map_or(from, |(address, _)| address), self.clock.tick());
+                let closed = evicted.map_or(from, |(address, _)| address);
+                let now = self.clock.tick();
                 if warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL) {
                     warned_at = Some(now);
                     tracing::warn!(
@@ -253,7 +256,8 @@ impl LogReceiver {
     }
 
     async fn read_connection(self: Arc<Self>, mut stream: TcpStream, from: IpAddr) {
-        let (mut bytes, mut splitter) = (vec![0; MAX_READ_BYTES], LineSplitter::default());
+        let mut bytes = vec![0; MAX_READ_BYTES];
+        let mut splitter = LineSplitter::default();
         let mut cost = 0;
         loop {
             let wait = self.charge(from, cost, |sender| &mut sender.tcp);

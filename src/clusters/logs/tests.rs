@@ -87,7 +87,8 @@ impl ReceiverFixture {
     }
 
     fn start_with(listen: SocketAddr, bytes_max: u64, adjust: impl FnOnce(&mut LogReceiver)) -> ReceiverFixture {
-        let (journal, senders) = (tempfile::tempdir().unwrap(), SenderRegistry::default());
+        let journal = tempfile::tempdir().unwrap();
+        let senders = SenderRegistry::default();
         let log_dir = LogDirectory::in_journal_dir(journal.path());
         senders.set_configured([node_entry("cp1", CP1), node_entry("cp2", CP2)]);
         let mut receiver = LogReceiver::new(
@@ -130,7 +131,8 @@ impl ReceiverFixture {
 }
 
 fn wait_for_line(log: &NodeLog, text: &str) -> LogLine {
-    let (mut lines, mut found) = (log.read_all(), None);
+    let mut lines = log.read_all();
+    let mut found = None;
     wait_until(text, || {
         found = lines.by_ref().map(Result::unwrap).find(|line| line.text == text);
         found.is_some()
@@ -210,7 +212,8 @@ fn counts_malformed_lines_and_escapes_control_characters() {
 #[test]
 fn drops_only_the_oversized_line() {
     let fixture = ReceiverFixture::new(MIB);
-    let (mut stream, mebibyte) = (fixture.connect(CP1), vec![b'x'; 1 << 20]);
+    let mut stream = fixture.connect(CP1);
+    let mebibyte = vec![b'x'; 1 << 20];
     write!(stream, "{}{{\"msg\":\"", talos_json("before")).unwrap();
     for number in 0..1_024 {
         stream.write_all(&mebibyte).unwrap();
@@ -250,10 +253,11 @@ fn flood_evicts_only_its_own_lines() {
 
 #[test]
 fn rate_limit_throttles_tcp_and_drops_udp() {
-    let (fixture, started) = (ReceiverFixture::new(256 * MIB), Instant::now());
+    let fixture = ReceiverFixture::new(256 * MIB);
+    let started = Instant::now();
     let flood = talos_json(&"x".repeat(4_000));
-    let (mut stream, socket) =
-        (fixture.connect(UNKNOWN_SENDER), UdpSocket::bind((loopback_address(UNKNOWN_SENDER + 1), 0)).unwrap());
+    let mut stream = fixture.connect(UNKNOWN_SENDER);
+    let socket = UdpSocket::bind((loopback_address(UNKNOWN_SENDER + 1), 0)).unwrap();
     stream.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
     while stream.write_all(flood.as_bytes()).is_ok() {
         socket.send_to(flood.as_bytes(), fixture.listen).unwrap();
@@ -315,7 +319,8 @@ fn full_receiver_evicts_connections_for_control_plane_nodes() {
         stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
         assert_eq!(stream.peek(&mut [0]).unwrap(), 0);
     };
-    let (w1, mut w2) = (accepted(21, fixture.node_log("w1")), accepted(22, fixture.node_log("w2")));
+    let w1 = accepted(21, fixture.node_log("w1"));
+    let mut w2 = accepted(22, fixture.node_log("w2"));
     let unknown_stream = accepted(UNKNOWN_SENDER, fixture.log_dir.unknown_senders_log());
     let mut cp1 = accepted(CP1, fixture.node_log("cp1"));
     await_closed(&unknown_stream);
@@ -353,8 +358,10 @@ fn reports_bind_and_write_errors_until_resolved() {
 #[test]
 fn reader_follows_rotation_restarts_and_truncated_lines() {
     let journal = tempfile::tempdir().unwrap();
-    let (log_dir, now) = (LogDirectory::in_journal_dir(journal.path()), now_ms());
-    let (log, mut store) = (log_dir.node_log("prod", "cp1"), LogStore::open(&log_dir, MIB).unwrap());
+    let log_dir = LogDirectory::in_journal_dir(journal.path());
+    let now = now_ms();
+    let log = log_dir.node_log("prod", "cp1");
+    let mut store = LogStore::open(&log_dir, MIB).unwrap();
     let mut reader = log.read_all();
     assert!(reader.next().is_none());
     let lines: Vec<LogLine> = (0..3_000).map(|number| log_line(&number.to_string(), now - 3_000 + number)).collect();
@@ -387,8 +394,10 @@ fn reader_follows_rotation_restarts_and_truncated_lines() {
 #[test]
 fn incident_archive_survives_flood_and_restart() {
     let journal = tempfile::tempdir().unwrap();
-    let (log_dir, now) = (LogDirectory::in_journal_dir(journal.path()), now_ms());
-    let (log, mut store) = (log_dir.node_log("prod", "cp1"), LogStore::open(&log_dir, MIB).unwrap());
+    let log_dir = LogDirectory::in_journal_dir(journal.path());
+    let now = now_ms();
+    let log = log_dir.node_log("prod", "cp1");
+    let mut store = LogStore::open(&log_dir, MIB).unwrap();
     let incident = |id: &str| {
         [ArchivedIncident {
             cluster: "prod".to_owned(),

@@ -39,9 +39,11 @@ fn amplified_response() -> Bytes {
 }
 
 async fn serve(listener: TcpListener, ca: TestCa) {
-    let (acceptor, payload) = (ca.mtls_acceptor(LOOPBACK, 2100), amplified_response());
+    let acceptor = ca.mtls_acceptor(LOOPBACK, 2100);
+    let payload = amplified_response();
     while let Ok((stream, _)) = listener.accept().await {
-        let (acceptor, payload) = (acceptor.clone(), payload.clone());
+        let acceptor = acceptor.clone();
+        let payload = payload.clone();
         tokio::spawn(async move {
             let Ok(stream) = acceptor.accept(stream).await else { return };
             let respond = |_: Request<Incoming>| {
@@ -59,7 +61,8 @@ async fn serve(listener: TcpListener, ca: TestCa) {
 
 #[tokio::test]
 async fn decoded_response_size_is_bounded() {
-    let (ca, dir) = (TestCa::new(), tempfile::tempdir().unwrap());
+    let ca = TestCa::new();
+    let dir = tempfile::tempdir().unwrap();
     let credential = ca.write_credential(dir.path());
     hostile_server_tests::write_talosconfig(dir.path(), &credential);
     let listener = TcpListener::bind((LOOPBACK, 0)).await.unwrap();

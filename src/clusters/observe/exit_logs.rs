@@ -98,7 +98,10 @@ pub fn apply_exit_code(exit: ContainerExit, container_id: &str, runtime_log: &st
 /// Splits a runtime log line into its time and message.
 fn parse_line(parse_line: &str) -> Option<(i64, &str)> {
     let mut parts = parse_line.splitn(4, ' ');
-    let (time, stream, _tag, message) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let time = parts.next()?;
+    let stream = parts.next()?;
+    let _tag = parts.next()?;
+    let message = parts.next()?;
     matches!(stream, "stdout" | "stderr").then_some((parse_rfc3339_ms(time)?, message))
 }
 

@@ -136,7 +136,8 @@ async fn start_hostile_server(behavior: HostileBehavior, ca: &TestCa, max_sent: 
     };
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (acceptor, max_sent) = (acceptor.clone(), Arc::clone(&max_sent));
+            let acceptor = acceptor.clone();
+            let max_sent = Arc::clone(&max_sent);
             tokio::spawn(async move {
                 let sent = AtomicU64::new(0);
                 behavior.serve(stream, acceptor, &sent).await;

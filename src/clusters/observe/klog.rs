@@ -32,7 +32,8 @@ const KUBELET_START_MESSAGE: &str = "Starting kubelet main sync loop";
 /// the future has age 0.
 #[must_use]
 pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
-    let (mut backoff, mut pod_error): (Option<BackoffSpan>, Option<(PodStartFailure, i64)>) = (None, None);
+    let mut backoff: Option<BackoffSpan> = None;
+    let mut pod_error: Option<(PodStartFailure, i64)> = None;
     for line in text.lines().filter(|line| line.len() <= MAX_LINE_BYTES) {
         let Some(line) = KubeletLogLine::parse(line.trim(), now_unix_ms) else { continue };
         if line.is_kubelet_start {
@@ -177,9 +178,13 @@ fn parse_header_time(line: &str, now_unix_ms: i64) -> Option<i64> {
     if !well_formed || !matches!(line.first()?, b'I' | b'W' | b'E' | b'F') {
         return None;
     }
-    let (month, day, hour, minute, second) =
-        (two_digits(1)?, two_digits(3)?, two_digits(6)?, two_digits(9)?, two_digits(12)?);
-    let (hundredths, thousandth) = (two_digits(15)?, two_digits(16)? % 10);
+    let month = two_digits(1)?;
+    let day = two_digits(3)?;
+    let hour = two_digits(6)?;
+    let minute = two_digits(9)?;
+    let second = two_digits(12)?;
+    let hundredths = two_digits(15)?;
+    let thousandth = two_digits(16)? % 10;
     let plausible = (1..=12).contains(&month) && (1..=31).contains(&day) && hour < 24 && minute < 60 && second <= 60;
     if !plausible {
         return None;
@@ -194,7 +199,8 @@ fn parse_header_time(line: &str, now_unix_ms: i64) -> Option<i64> {
 /// last.
 fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let year_of_era = year.rem_euclid(400);
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }

@@ -216,7 +216,8 @@ impl ClusterObserver {
 
     async fn run_probe(&self, target: &ProbeTarget, kind: ProbeKind, bypass_cache: bool) -> Observation {
         let make_observation = |path, sent, outcome| {
-            let (target, at) = (target.clone(), self.clock.tick());
+            let target = target.clone();
+            let at = self.clock.tick();
             Observation { target, path, kind, sent_at: sent, finished_at: at, outcome }
         };
         let Some(probe) = self.probes.get(&(target.clone(), kind)) else {

@@ -51,7 +51,8 @@ pub(super) fn parse_text_line(text: &str) -> Option<PodLogEvent> {
     if !is_relevant_message(&message) {
         return None;
     }
-    let (mut pod, mut details) = (String::new(), Vec::new());
+    let mut pod = String::new();
+    let mut details = Vec::new();
     while let Some((key, after)) = rest.trim_start().split_once('=') {
         let (value, after) = split_quoted(after).unwrap_or_else(|| {
             let end = after.find(' ').unwrap_or(after.len());
@@ -137,7 +138,8 @@ fn classify_message(message: &str, details: &str) -> PodLogEvent {
 /// Parses a leading Go-quoted string. Returns the unquoted string and the remaining text.
 pub(super) fn split_quoted(text: &str) -> Option<(String, &str)> {
     let inner = text.strip_prefix('"')?;
-    let (mut unquoted, mut escaped) = (String::new(), false);
+    let mut unquoted = String::new();
+    let mut escaped = false;
     for (index, character) in inner.char_indices() {
         match (escaped, character) {
             (false, '"') => return Some((unquoted, &inner[index + 1..])),

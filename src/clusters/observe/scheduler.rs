@@ -300,7 +300,8 @@ mod tests {
 
     #[test]
     fn watch_change_triggers_probe_only_after_cached_result() {
-        let (mut scheduler, containers) = (test_scheduler(), probe(ProbeKind::TalosContainers));
+        let mut scheduler = test_scheduler();
+        let containers = probe(ProbeKind::TalosContainers);
         for (cached, due) in [(true, Some(0)), (false, None)] {
             scheduler.on_finished(FinishedProbe { index: 0, apiserver_running: None, cached }, MonotonicTime(1_100));
             scheduler.on_watch_change(&containers, MonotonicTime(1_200));

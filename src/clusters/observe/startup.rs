@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn only_403_right_after_start_means_not_ready() {
         let refusal = |message: &str| ProbeOutcome::Unknown(UnknownCause::Unauthorized(message.to_owned()));
-        let (down, forbidden) = (ProbeOutcome::Unhealthy(ProbeFailure::Refused), refusal(FORBIDDEN_REASON));
+        let down = ProbeOutcome::Unhealthy(ProbeFailure::Refused);
+        let forbidden = refusal(FORBIDDEN_REASON);
         for kind in [ProbeKind::Apiserver, ProbeKind::Vip] {
             let last_outcome = |outcomes: &[(u64, &ProbeOutcome)]| {
                 let mut tracker = StartupTracker::default();

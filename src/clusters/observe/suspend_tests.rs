@@ -55,8 +55,8 @@ fn start_server(ca: &TestCa) -> u16 {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async move {
-            let (backend, proxy) =
-                (TcpListener::bind((LOOPBACK, 0)).await.unwrap(), TcpListener::bind((LOOPBACK, 0)).await.unwrap());
+            let backend = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
+            let proxy = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
             let upstream = backend.local_addr().unwrap();
             port_tx.send(proxy.local_addr().unwrap().port()).unwrap();
             tokio::spawn(async move {
@@ -167,7 +167,8 @@ fn the_observer_that_is_stopped() {
         let (_requests_tx, requests_rx) = mpsc::channel(4);
         let (events_tx, mut events_rx) = mpsc::channel(64);
         tokio::spawn(scheduler::run(observer, requests_rx, events_tx));
-        let (mut successes, mut failures) = (0, Vec::new());
+        let mut successes = 0;
+        let mut failures = Vec::new();
         loop {
             tokio::select! {
                 _ = &mut eof_rx => return (successes, failures),

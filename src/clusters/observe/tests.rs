@@ -215,7 +215,8 @@ async fn requested_probe_runs_immediately_despite_unresponsive_target() {
     let first = running.next_observation(ProbeKind::Canary).await;
     assert_eq!(first.outcome, ProbeOutcome::Healthy(ProbeData::Canary));
     // The schedule alone yields at most one result every 4 s, so more results prove that requests are served.
-    let (started, mut results) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut results = 0;
     while results < 3 + started.elapsed().as_secs() / 4 {
         assert!(results < 10, "the answers come only on schedule");
         let requested_at = Instant::now();

@@ -121,7 +121,8 @@ impl TalosWatchCache {
     /// Starts the missing watches. A node that is booting or shutting down gets none, because Talos waits for open
     /// streams before it stops its API.
     pub(super) fn ensure_watches(&self) {
-        let (mut state, now) = (locked(&self.state), self.clock.tick());
+        let mut state = locked(&self.state);
+        let now = self.clock.tick();
         let stage = state.responses.get(&ProbeKind::TalosStage);
         let is_running = matches!(stage, Some((_, ProbeData::TalosStage(stage))) if stage == "running");
         for (source, kinds) in WATCHES {
@@ -149,14 +150,17 @@ impl TalosWatchCache {
         restart_delay: Duration,
     ) -> Option<ActiveWatch> {
         let quiet_since = Arc::new(Mutex::new(None));
-        let (since, clock, invalidate) = (Arc::clone(&quiet_since), self.clock, self.invalidator());
+        let since = Arc::clone(&quiet_since);
+        let clock = self.clock;
+        let invalidate = self.invalidator();
         let (connection, stream) = self.client.watch(source, move |event| {
             if is_relevant_event(source, event) {
                 *locked(&since) = Some(clock.tick());
                 kinds.iter().copied().for_each(&invalidate);
             }
         })?;
-        let (target, invalidate) = (self.target.clone(), self.invalidator());
+        let target = self.target.clone();
+        let invalidate = self.invalidator();
         let task = tokio::spawn(async move {
             let result = stream.await;
             tracing::debug!(node = %target, ?source, ended = ?result, "a watch ended; defib asks in every round instead");
@@ -168,7 +172,8 @@ impl TalosWatchCache {
     /// Returns a closure that triggers a probe of a kind. If the queue is full, the next scheduled probe sees the
     /// change.
     fn invalidator(&self) -> impl Fn(ProbeKind) + Send + use<> {
-        let (target, changes) = (self.target.clone(), self.changes.clone());
+        let target = self.target.clone();
+        let changes = self.changes.clone();
         move |kind| drop(changes.try_send((target.clone(), kind)))
     }
 }
@@ -282,7 +287,8 @@ mod tests {
     const WATCHED_KINDS: [ProbeKind; 5] = [TalosServices, TalosContainers, TalosDmesg, TalosStage, TalosIdentity];
 
     fn open_watch(restart_delay: Duration) -> ActiveWatch {
-        let (connection, task) = (OnDisconnect::default().notifier(), tokio::spawn(std::future::pending()));
+        let connection = OnDisconnect::default().notifier();
+        let task = tokio::spawn(std::future::pending());
         ActiveWatch {
             connection,
             task,
@@ -306,7 +312,8 @@ mod tests {
         }
 
         fn record_at(&mut self, second: u64, kind: ProbeKind, outcome: ProbeOutcome) -> bool {
-            let (target, at) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), MonotonicTime(second * 1_000));
+            let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
+            let at = MonotonicTime(second * 1_000);
             self.record(&Observation { target, path: ProbePath::Talos, kind, sent_at: at, finished_at: at, outcome })
         }
 

@@ -115,9 +115,15 @@ fn parse_document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, So
                 walk.error(node.position, text);
             }
         }
-        let (name, when, steps) = (name?, when?, steps?);
-        let (limits, verify) = (PlaybookLimits::NONE, Verification::NONE);
-        let (veto, on_failure, proof, text) = (Duration::ZERO, None, PlaybookProof::Harmless, String::new());
+        let name = name?;
+        let when = when?;
+        let steps = steps?;
+        let limits = PlaybookLimits::NONE;
+        let verify = Verification::NONE;
+        let veto = Duration::ZERO;
+        let on_failure = None;
+        let proof = PlaybookProof::Harmless;
+        let text = String::new();
         let playbook = Playbook {
             name,
             trigger: when,
@@ -158,8 +164,12 @@ fn parse_document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, So
         None if disruptive => DEFAULT_VETO,
         None => Duration::ZERO,
     };
-    let (name, when, limits, verify) = (name?, when?, limits?.0, verify?.0);
-    let (proof, text) = (PlaybookProof::default(), String::new());
+    let name = name?;
+    let when = when?;
+    let limits = limits?.0;
+    let verify = verify?.0;
+    let proof = PlaybookProof::default();
+    let text = String::new();
     let playbook = Playbook {
         name,
         trigger: when,
@@ -179,7 +189,8 @@ fn parse_document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, So
 
 /// Returns an error if a run could start while the previous one is still being verified.
 fn cooldown_error(limits: &PlaybookLimits, verify: &Verification) -> Option<String> {
-    let (cooldown, verify_time) = (limits.cooldown, verify.max_duration());
+    let cooldown = limits.cooldown;
+    let verify_time = verify.max_duration();
     (cooldown < verify_time).then(|| {
         format!(
             "cooldown {} is shorter than {}, verify's within and steady-for: a run could follow one still judged",
@@ -191,7 +202,8 @@ fn cooldown_error(limits: &PlaybookLimits, verify: &Verification) -> Option<Stri
 
 /// Returns an error if the per-node limit could never be reached.
 fn limits_error(per_node: &RateLimit, per_cluster: &RateLimit) -> Option<String> {
-    let (node, cluster) = (per_node.count, per_cluster.count);
+    let node = per_node.count;
+    let cluster = per_cluster.count;
     (node > cluster).then(|| format!("per-node allows {node} runs, per-cluster only {cluster}"))
 }
 
@@ -346,9 +358,11 @@ fn parse_named_item<'n>(
 fn parse_limits(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(PlaybookLimits, SourcePosition)> {
     let map = walk.map(node, "limits", &["per-node", "per-cluster", "cooldown"])?;
     let limit = |key| walk.required(&map, key).and_then(|node| Some((walk.limit(node, key)?, node.position)));
-    let (per_node, per_cluster) = (limit("per-node"), limit("per-cluster"));
+    let per_node = limit("per-node");
+    let per_cluster = limit("per-cluster");
     let cooldown = required_duration(walk, &map, "cooldown");
-    let ((per_node, position), (per_cluster, _)) = (per_node?, per_cluster?);
+    let (per_node, position) = per_node?;
+    let (per_cluster, _) = per_cluster?;
     limits_error(&per_node, &per_cluster).into_iter().for_each(|message| walk.error(position, message));
     let (cooldown, position) = cooldown?;
     Some((PlaybookLimits { per_node, per_cluster, cooldown }, position))

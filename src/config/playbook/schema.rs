@@ -259,7 +259,8 @@ mod tests {
 
     #[test]
     fn schema_rejects_what_the_parser_rejects_structurally() {
-        let (schema, valid) = (playbook_schema(), builtin_text("restart-kubelet").unwrap());
+        let schema = playbook_schema();
+        let valid = builtin_text("restart-kubelet").unwrap();
         for (from, to) in [
             ("name: restart-kubelet", "name: Restart Kubelet"),
             ("apiserver-down, for", "apiserver-dwon, for"),

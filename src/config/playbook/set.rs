@@ -48,7 +48,8 @@ pub(super) fn lint_set(
             !yields(source) && !yields(candidate) && conflicts_with(playbooks(), &source.playbook, &candidate.playbook)
         });
         if let Some(conflicting) = conflicting {
-            let (name, other_name) = (&source.playbook.name, &conflicting.playbook.name);
+            let name = &source.playbook.name;
+            let other_name = &conflicting.playbook.name;
             let text = format!(
                 "{name} and {other_name} both answer {}, and nothing says which comes first; make one the other's `on-failure`, or \
                  name this one {other_name} to replace it",

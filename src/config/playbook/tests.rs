@@ -201,7 +201,8 @@ fn erasing_playbooks_neither_escalate_nor_conflict() {
 
 #[test]
 fn validates_escalations_and_conflicts() {
-    let (custom, escalate) = (("name: restart-kubelet", "name: mine"), ("on-failure: notify", "on-failure: mine"));
+    let custom = ("name: restart-kubelet", "name: mine");
+    let escalate = ("on-failure: notify", "on-failure: mine");
     assert_eq!(errors_between(&[escalate], &[custom]), "nothing");
     let errors = errors_between(&[], &[custom]);
     assert!(errors.starts_with("b.yaml:"), "{errors}");
@@ -218,7 +219,8 @@ fn validates_escalations_and_conflicts() {
         "{errors}"
     );
     let reboot = "reboot-node: { mode: default";
-    let (slow, long_cooldown) = (("within: 180s", "within: 10m"), ("cooldown: 5m", "cooldown: 11m"));
+    let slow = ("within: 180s", "within: 10m");
+    let long_cooldown = ("cooldown: 5m", "cooldown: 11m");
     let errors =
         errors_between(&[escalate, ("restart-service: { service: kubelet", reboot), slow, long_cooldown], &[custom]);
     assert!(errors.contains("restart-kubelet is disruptive, mine only service; the gentler comes first"), "{errors}");
@@ -233,7 +235,8 @@ fn validates_escalations_and_conflicts() {
 fn accepts_deprecated_key_with_warning() {
     let text = builtin_text("restart-kubelet").unwrap();
     let old = text.replace("on-failure: ", "otherwise: ");
-    let (old, new) = (parse_playbook(Path::new("p"), &old).unwrap(), parse_playbook(Path::new("p"), text).unwrap());
+    let old = parse_playbook(Path::new("p"), &old).unwrap();
+    let new = parse_playbook(Path::new("p"), text).unwrap();
     assert_eq!(old.on_failure.as_deref(), Some("reboot-unrevived"));
     assert!(
         new.proof.is_sufficient() && old.proof == new.proof,

@@ -98,7 +98,8 @@ mod tests {
         let config = crate::config::ParsedConfig::new(&dir.path().join("defib.yaml"), text).finish().unwrap();
         let observe = |host_name: &str| {
             let identity = MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
-            let (target, kind) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), ProbeKind::TalosIdentity);
+            let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
+            let kind = ProbeKind::TalosIdentity;
             let outcome = ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity));
             [Observation {
                 target,
@@ -136,7 +137,8 @@ mod tests {
             ("cp1", "cp1", "cp1", "cp1", true),
             ("cp1", "talos-7f1", "talos-7f1", "talos-7f1", false),
         ] {
-            let (host_name, certificate_name) = (host_name.to_owned(), certificate.to_owned());
+            let host_name = host_name.to_owned();
+            let certificate_name = certificate.to_owned();
             let reported = MachineIdentity { host_name, certificate_name, ..MachineIdentity::default() };
             let mut identity = reported.clone();
             let learned = match_identity(nodes.iter_mut().collect(), node_name, &mut identity);

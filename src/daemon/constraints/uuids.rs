@@ -108,11 +108,12 @@ mod tests {
         fn start(dir: &std::path::Path, extra_cluster: &str) -> TestDaemon {
             let text =
                 format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{extra_cluster}");
-            let (config, clock) = (ParsedConfig::new(&dir.join("defib.yaml"), &text).finish().unwrap(), Clock::start());
+            let config = ParsedConfig::new(&dir.join("defib.yaml"), &text).finish().unwrap();
+            let clock = Clock::start();
             let DaemonStartup { journal, constraints: mut binding, machines_batch: watched, .. } =
                 DaemonStartup::open(&config, clock).unwrap();
-            let (settings, saved) =
-                (compose::engine_settings(&config, Vec::new()), binding.state_at(clock.now()).clone());
+            let settings = compose::engine_settings(&config, Vec::new());
+            let saved = binding.state_at(clock.now()).clone();
             let hub = Arc::new(StatusHub::new(clock, hub_settings(&config, &settings, None)).0);
             let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
             let ports =
@@ -122,8 +123,11 @@ mod tests {
         }
 
         fn observe(&mut self, (cluster, node): (&str, &str), kind: ProbeKind, facts: ProbeData) {
-            let (target, now) = (ProbeTarget::Node(cluster.to_owned(), node.to_owned()), self.clock.now());
-            let (sent, at, outcome) = (now.mono, now.mono, ProbeOutcome::Healthy(facts));
+            let target = ProbeTarget::Node(cluster.to_owned(), node.to_owned());
+            let now = self.clock.now();
+            let sent = now.mono;
+            let at = now.mono;
+            let outcome = ProbeOutcome::Healthy(facts);
             let mut event = EngineEvent::Observed(Observation {
                 target,
                 path: ProbePath::Talos,
@@ -145,7 +149,8 @@ mod tests {
     }
 
     fn talos_identity(host_name: &str) -> ProbeData {
-        let (host_name, uuid) = (host_name.to_owned(), Some(UUID.to_owned()));
+        let host_name = host_name.to_owned();
+        let uuid = Some(UUID.to_owned());
         ProbeData::TalosIdentity(MachineIdentity { host_name, uuid, ..MachineIdentity::default() })
     }
 

@@ -74,7 +74,8 @@ mod tests {
             watched: true,
             ..KnownMachine::default()
         };
-        let (before, after) = ([["a", "x", "1"], ["b", "y", "2"]], [["b", "z", "1"], ["a", "y", "2"]]);
+        let before = [["a", "x", "1"], ["b", "y", "2"]];
+        let after = [["b", "z", "1"], ["a", "y", "2"]];
         move_log_dirs(&log_dir, &find_successors(&before.map(machine), &after.map(machine), 0).0);
         for (from, to) in moves {
             assert_eq!(fs::read_to_string(path(to)).unwrap(), from);

@@ -210,8 +210,10 @@ impl RehearsalProgress {
     }
 
     pub(super) fn to_result(&self, end: RehearsalEnd, now: MonotonicTime) -> RehearsalResult {
-        let (service, records) = (self.availability.clone(), self.records.clone());
-        let (ended, unchecked) = (now.since(self.first_cue_at), self.unchecked.clone());
+        let service = self.availability.clone();
+        let records = self.records.clone();
+        let ended = now.since(self.first_cue_at);
+        let unchecked = self.unchecked.clone();
         RehearsalResult {
             end,
             duration: ended,

@@ -60,7 +60,8 @@ fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Bl
         return CHECK.block(reason, unblock_condition.clone());
     }
     if ctx.playbook.is_manual_only() && !ctx.operator.is_some_and(|operator| operator.is_explicit) {
-        let (playbook, node) = (&ctx.playbook.name, ctx.target_node);
+        let playbook = &ctx.playbook.name;
+        let node = ctx.target_node;
         let reason = reason!(
             "it erases the data of {node}, so only an operator can start it: `defib recover --playbook {playbook} --node {node}`",
             node,
@@ -90,7 +91,8 @@ fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Bl
         return Ok(reason!("it completes {run}, which was interrupted", run));
     }
     if !ctx.view.settings.allowed_playbooks.contains(&ctx.playbook.name) {
-        let (name, cluster) = (&ctx.playbook.name, ctx.view.cluster);
+        let name = &ctx.playbook.name;
+        let cluster = ctx.view.cluster;
         let reason = match proof {
             PlaybookProof::LabTested { .. } | PlaybookProof::Harmless => reason!(
                 "{name} is not allowed on {cluster}. To allow it, add it to `arm` of {cluster} in defib.yaml",

@@ -121,7 +121,8 @@ fn check_pod_can_run(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let Some((problem, ago)) = view.pod_error(ctx.target_node).filter(|_| targets_apiserver_pod(ctx)) else {
         return Ok(());
     };
-    let (description, message) = (problem.kind.description(), &problem.message);
+    let description = problem.kind.description();
+    let message = &problem.message;
     CHECK.block(
         reason!(
             "the kubelet of {node} {what} ({ago} ago: {said}). This repair would not help",
@@ -144,7 +145,8 @@ fn only_speeds_up_apiserver(ctx: &CheckContext<'_>) -> bool {
 /// ineffective. A starved etcd serves intermittently, so one response proves nothing. A VM that already has priority on
 /// its host cannot get more CPU time.
 fn check_cpu_not_starved(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     if !only_speeds_up_apiserver(ctx) || ctx.operator.is_some() {
         return Ok(());
     }
@@ -183,7 +185,9 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
 
 /// An API server that logged the cause of its crash keeps crashing while that cause persists.
 fn check_crash_not_persistent(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
-    let (view, node, playbook) = (&ctx.view, ctx.target_node, &ctx.playbook.name);
+    let view = &ctx.view;
+    let node = ctx.target_node;
+    let playbook = &ctx.playbook.name;
     if !targets_apiserver_pod(ctx) || view.is_apiserver_running(node) != Some(false) {
         return Ok(());
     }
@@ -296,7 +300,8 @@ fn check_logs_readable(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     if !matches!(ctx.playbook.mutating_step(), Some(Action::RebootNode { .. } | Action::ReplaceMember { .. })) {
         return Ok(());
     }
-    let (view, node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let node = ctx.target_node;
     let is_unreadable = |kind: &ProbeKind| {
         view.settings.enabled_probes.contains(kind) && view.lookup_node(node, *kind).facts().is_none()
     };

@@ -13,7 +13,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (mut count, mut oldest) = (0_usize, std::time::Duration::ZERO);
+    let mut count = 0_usize;
+    let mut oldest = std::time::Duration::ZERO;
     for (target, kind) in ctx.required_probes {
         match ctx.view.lookup(target, *kind) {
             // No source is configured for this probe. The requirement that reads it reports that itself.

@@ -42,7 +42,8 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     if ctx.playbook.class() == ActionClass::Harmless {
         return Ok(reason!("it changes nothing"));
     }
@@ -111,7 +112,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 
 /// Checks that the responding machine has the node's name and that nothing indicates a different machine.
 fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) -> Result<(), Blocker> {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     if let Some(duplicate) = view.nodes().iter().find(|node| *node != target_node && identity.matches_node(node)) {
         let reason = reason!(
             "{patient} and {twin} have the same host name. Give each machine its own",

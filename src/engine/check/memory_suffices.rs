@@ -34,7 +34,9 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, node, playbook) = (&ctx.view, ctx.target_node, &ctx.playbook.name);
+    let view = &ctx.view;
+    let node = ctx.target_node;
+    let playbook = &ctx.playbook.name;
     let last_run_ago =
         ctx.ledger.last_run_age(view.cluster, node, playbook, ctx.now).filter(|ago| *ago < AFTER_RUN_WINDOW);
     let kills = memory::relevant_oom_kills(view, node);
@@ -46,7 +48,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             .copied()
             .collect()
     };
-    let (since_run, recent) = (last_run_ago.map(vital_kills).unwrap_or_default(), vital_kills(RECENT_WINDOW));
+    let since_run = last_run_ago.map(vital_kills).unwrap_or_default();
+    let recent = vital_kills(RECENT_WINDOW);
     if let Some(revived) = last_run_ago.filter(|_| since_run.len() >= KILL_THRESHOLD) {
         let reason = reason!(
             "{process} was OOM-killed {times} times since {playbook} ran {revived} ago{size}. {advice}",

@@ -21,7 +21,8 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let node = ctx.target_node;
     match cpu_starvation(view, node) {
         Ok(starvation) => {
             let (percent, clear_threshold) = starvation.percent_and_clear_limit(view);

@@ -72,7 +72,9 @@ fn with_context<T>(
         ..ClusterSettings::default()
     };
     let now = ClockReading { mono: MonotonicTime(600_000), wall: UnixMs(i64::try_from(SECS_PER_DAY * 1_000).unwrap()) };
-    let (cluster, target_node, playbook) = ("prod".to_owned(), "cp2".to_owned(), reboot_playbook());
+    let cluster = "prod".to_owned();
+    let target_node = "cp2".to_owned();
+    let playbook = reboot_playbook();
     let ledger = ActionLedger::open(Vec::new(), &[], now);
     f(&CheckContext {
         similar_nodes: &[],
@@ -198,7 +200,8 @@ fn curable_requires_logs_that_could_rule_out_the_repair() {
         };
         with_cp2_context(&store, required).into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
     };
-    let (other_finding, apiserver) = (crate::diagnosis::ALL_RULES[0], &crate::diagnosis::apiserver::down::RULE);
+    let other_finding = crate::diagnosis::ALL_RULES[0];
+    let apiserver = &crate::diagnosis::apiserver::down::RULE;
     let reboot = reboot_playbook().steps;
     assert_eq!(probes_of(other_finding, &reboot, false), ["talos.dmesg"]);
     assert_eq!(probes_of(apiserver, &reboot, false), ["talos.dmesg", "talos.kubelet-log"]);
@@ -256,7 +259,8 @@ fn missing_source_is_reported_as_unblock_condition() {
             .unwrap_err()
             .unblock_condition
     };
-    let (status, members) = (ProbeKind::EtcdStatus, ProbeKind::EtcdMembers);
+    let status = ProbeKind::EtcdStatus;
+    let members = ProbeKind::EtcdMembers;
     assert_eq!(
         unblock_condition(&identity::CHECK, &[status]),
         UnblockCondition::OperatorChange,
@@ -301,7 +305,8 @@ fn observed(kind: ProbeKind, ago_s: u64, observed: ProbeOutcome) -> Observation 
 
 /// Builds a current observation of a node.
 fn observation(node: &str, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
-    let (target, at) = (ProbeTarget::Node("prod".to_owned(), node.to_owned()), MonotonicTime(600_000));
+    let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
+    let at = MonotonicTime(600_000);
     Observation { target, path: ProbePath::Direct, kind, sent_at: at, finished_at: at, outcome }
 }
 
@@ -312,7 +317,8 @@ fn only_a_fresh_response_proves_connectivity() {
         observations.iter().for_each(|item| store.observe(item.clone()));
         with_cp2_context(&store, |ctx| run_check(&not_isolated::CHECK, ctx))
     };
-    let (containers, services) = (ProbeKind::TalosContainers, ProbeKind::TalosServices);
+    let containers = ProbeKind::TalosContainers;
+    let services = ProbeKind::TalosServices;
     let healthy = || ProbeOutcome::Healthy(containers.empty_facts());
     let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
     let age_s = containers.max_age().as_secs();

@@ -61,7 +61,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.class() < ActionClass::Disruptive {
         return Ok(reason!("it takes no node down"));
     }
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     // Another view would help, if one can be configured.
     let missing_source =
         [ProbeKind::Apiserver, ProbeKind::EtcdMetrics].into_iter().find(|kind| !has_source(ctx, *kind));
@@ -86,8 +87,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let peers = || view.nodes().iter().filter(|node| *node != target_node);
     let follows_target = |peer: &&NodeName| {
-        let (target_id, peer_status) =
-            (view.store.membership.member_id(target_node), view.get::<EtcdStatus>(peer).ok());
+        let target_id = view.store.membership.member_id(target_node);
+        let peer_status = view.get::<EtcdStatus>(peer).ok();
         target_id.is_some_and(|id| peer_status.is_some_and(|status| status.leader == id))
     };
     if peers().any(|peer| view.is_etcd_serving(peer) && follows_target(&peer)) {
@@ -95,7 +96,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
     let views = [probe_view(ctx), talos_view(ctx), peer_view(ctx)].into_iter().chain(hypervisor_view(ctx));
-    let (mut failures, mut inconclusive) = (Vec::new(), Vec::new());
+    let mut failures = Vec::new();
+    let mut inconclusive = Vec::new();
     for view in views {
         match view {
             Ok(reason) => failures.push(reason),
@@ -143,7 +145,8 @@ fn has_source(ctx: &CheckContext<'_>, kind: ProbeKind) -> bool {
 type ViewVerdict = Result<ReasonMessage, ReasonMessage>;
 
 fn probe_view(ctx: &CheckContext<'_>) -> ViewVerdict {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     // A linearizable read fails on all members at once when quorum is lost. It counts against this member only if
     // another member is serving.
     let another_serves = || view.nodes().iter().any(|node| node != target_node && view.is_etcd_serving(node));
@@ -170,7 +173,8 @@ fn probe_view(ctx: &CheckContext<'_>) -> ViewVerdict {
 }
 
 fn talos_view(ctx: &CheckContext<'_>) -> ViewVerdict {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     let services =
         view.get::<TalosServices>(target_node).map_err(|cause| reason!("no report from Talos ({why})", why = cause))?;
     for id in ["etcd", "kubelet", "cri", "containerd"] {
@@ -191,7 +195,8 @@ fn talos_view(ctx: &CheckContext<'_>) -> ViewVerdict {
 }
 
 fn peer_view(ctx: &CheckContext<'_>) -> ViewVerdict {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     let peers = || view.nodes().iter().filter(|node| *node != target_node);
     if peers().count() == 0 {
         return Err(reason!("etcd has no other member"));

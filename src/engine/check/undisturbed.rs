@@ -73,7 +73,8 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     let class = ctx.playbook.class();
     if class == ActionClass::Harmless {
         return Ok(reason!("it changes nothing"));

@@ -18,7 +18,8 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (moves, within) = (flapping::recent_moves(&ctx.view), ctx.view.threshold_duration(&flapping::MOVE_WINDOW));
+    let moves = flapping::recent_moves(&ctx.view);
+    let within = ctx.view.threshold_duration(&flapping::MOVE_WINDOW);
     let limit = usize::try_from(ctx.view.threshold_count(&flapping::MOVE_LIMIT)).unwrap_or(usize::MAX);
     let count = moves.len();
     // The check passes again when the oldest of the newest `limit` moves is too old to count.

@@ -28,7 +28,8 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     let vm = match view.get::<VirtualMachine>(target_node) {
         Ok(vm) => vm,
         Err(cause) => {
@@ -66,7 +67,9 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 
 /// Checks that the VM is running and that its QEMU can receive a reset.
 fn check_qemu_responds(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
-    let (target_node, host, id) = (ctx.target_node, &vm.host, vm.id);
+    let target_node = ctx.target_node;
+    let host = &vm.host;
+    let id = vm.id;
     match (&vm.state, vm.qmp_responds) {
         (VmState::Running, Some(true)) => Ok(()),
         (VmState::Running, Some(false)) => CHECK.block(
@@ -91,7 +94,8 @@ fn check_qemu_responds(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<()
 
 /// An idle-looking guest may only be starved of CPU.
 fn check_cpu_not_starved(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     let format_percent = |percent: f64| format!("{percent:.0}");
     if let Some(pressure) = vm.cpu_pressure().filter(|pressure| *pressure >= view.threshold(&PRESSURE_CLEAR_BELOW)) {
         let reason = reason!(
@@ -134,7 +138,8 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
 /// Passes if the leader, which receives messages from every live member, receives none from this one. Otherwise a
 /// serving peer that reaches all members blocks. So do a peer's missing metrics, if metrics are configured.
 fn check_peers_lost_contact(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
-    let (view, kind) = (&ctx.view, ProbeKind::EtcdMetrics);
+    let view = &ctx.view;
+    let kind = ProbeKind::EtcdMetrics;
     if view.leader_without_traffic_from(ctx.target_node).is_some() {
         return Ok(());
     }

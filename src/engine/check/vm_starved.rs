@@ -27,7 +27,8 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
     let vm = match view.get::<VirtualMachine>(target_node) {
         Ok(vm) => vm,
         Err(cause) => {
@@ -37,13 +38,15 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             );
         }
     };
-    let (host, id) = (&vm.host, vm.id);
+    let host = &vm.host;
+    let id = vm.id;
     let threshold = view.threshold(&PRESSURE_CLEAR_BELOW);
     let format_percent = |percent: f64| format!("{percent:.0} %");
     let pressure = match vm.cpu_pressure() {
         Some(pressure) if pressure >= threshold => format_percent(pressure),
         Some(pressure) => {
-            let (pressure, threshold) = (format_percent(pressure), format_percent(threshold));
+            let pressure = format_percent(pressure);
+            let threshold = format_percent(threshold);
             let reason = reason!(
                 "the VM of {patient} waits for a CPU {pressure} of the time (needed {least})",
                 patient = target_node,
@@ -88,7 +91,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 
 /// Returns the VM's current CPU share, or blocks if defib may not raise it.
 fn raisable_cpu_units(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<u64, Blocker> {
-    let (target_node, max_units) = (ctx.target_node, PRIORITY_CPU_UNITS);
+    let target_node = ctx.target_node;
+    let max_units = PRIORITY_CPU_UNITS;
     let Some(units) = vm.cpu_units else {
         let reason =
             reason!("{host} does not report the CPU share of {patient}", host = vm.host, patient = target_node);

@@ -77,7 +77,9 @@ fn check_ha_not_failed(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<()
 
 /// Checks that a powered-off VM was not stopped on purpose.
 fn check_stop_unintended(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
-    let (node, host, id) = (ctx.target_node, &vm.host, vm.id);
+    let node = ctx.target_node;
+    let host = &vm.host;
+    let id = vm.id;
     let block = |reason| CHECK.block(reason, UnblockCondition::OperatorChange);
     match (&vm.stopped_by, ctx.view.last_stage(node)) {
         (None, _) => {

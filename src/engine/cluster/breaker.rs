@@ -88,7 +88,9 @@ impl CircuitBreaker {
             _ if action.takes_etcd_down() => ExemptVoters::TargetNode,
             _ => ExemptVoters::NoNodes,
         };
-        let (run, playbook, node) = (run.to_owned(), playbook.to_owned(), node.clone());
+        let run = run.to_owned();
+        let playbook = playbook.to_owned();
+        let node = node.clone();
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
         self.watches.push(HarmWatch {
             harm: Regression { run, playbook, node, loss: RegressionKind::ApiAvailability },
@@ -123,8 +125,8 @@ impl CircuitBreaker {
             let loss_start = |since: Option<MonotonicTime>, loss: Option<RegressionKind>| {
                 loss.filter(|_| connected).map(|_| since.unwrap_or(now))
             };
-            let (unexpected_loss, any_loss) =
-                (watch.current_loss(view, watch.exempt), watch.current_loss(view, ExemptVoters::NoNodes));
+            let unexpected_loss = watch.current_loss(view, watch.exempt);
+            let any_loss = watch.current_loss(view, ExemptVoters::NoNodes);
             watch.unexpected_loss_since = loss_start(watch.unexpected_loss_since, unexpected_loss);
             watch.any_loss_since = loss_start(watch.any_loss_since, any_loss);
             let (since, loss) = if watch.ended_at.is_some() {

@@ -96,7 +96,8 @@ impl BurstScheduler {
         previous: Option<&Observation>,
         now: MonotonicTime,
     ) {
-        let (target, kind) = (&observation.target, observation.kind);
+        let target = &observation.target;
+        let kind = observation.kind;
         if !is_liveness_probe(kind) {
             return;
         }

@@ -95,7 +95,9 @@ impl CommandQueue {
     pub(super) fn update_pause_file(&mut self, reason: Option<String>, now: ClockReading) {
         let (since, applied_at) =
             self.file_pause.take().map_or((now.wall, now.mono), |(file, applied_at)| (file.since, applied_at));
-        let (kind, by, blocks_from) = (PauseKind::File, PAUSE_FILE_AUTHOR.to_owned(), ActionClass::Harmless);
+        let kind = PauseKind::File;
+        let by = PAUSE_FILE_AUTHOR.to_owned();
+        let blocks_from = ActionClass::Harmless;
         let pause =
             |reason: String| ClusterPause { kind, by, reason: sanitize_text(&reason), since, until: None, blocks_from };
         self.file_pause = reason.map(|reason| (pause(reason), applied_at));
@@ -199,7 +201,8 @@ impl ClusterEngine {
         }
         // Do not shorten a longer pause that someone relies on.
         if let Some(paused) = self.commands.paused.as_ref().filter(|paused| paused.ends_at > now.mono + for_) {
-            let (by, remaining) = (&paused.pause.by, HumanDuration(paused.ends_at.since(now.mono)));
+            let by = &paused.pause.by;
+            let remaining = HumanDuration(paused.ends_at.since(now.mono));
             let text = format!("{by} paused {} already, for {remaining} more: {}", self.id, paused.pause.reason);
             return Err(CommandReply::Refused(format!("{text}; resume first where that is to end sooner")));
         }

@@ -207,7 +207,8 @@ impl ClusterEngine {
         operator: Option<&OperatorRequest>,
         now: ClockReading,
     ) -> Option<Blocker> {
-        let (name, required) = (playbook.trigger.finding.name, playbook.trigger.open_for);
+        let name = playbook.trigger.finding.name;
+        let required = playbook.trigger.open_for;
         if let Some(cause) = &tracked.unknown {
             let reason =
                 reason!("defib cannot tell whether {finding} is still true: {why}", finding = name, why = cause);
@@ -370,10 +371,12 @@ impl ClusterEngine {
         if run.operator.is_some() || chosen.playbook.veto_window.is_zero() {
             run.start_preflight(&chosen.required_probes, now.mono, &mut poll.output);
         } else {
-            let (veto, warning) = (HumanDuration(chosen.playbook.veto_window), chosen.playbook.proof.warning());
+            let veto = HumanDuration(chosen.playbook.veto_window);
+            let warning = chosen.playbook.proof.warning();
             let text =
                 format!("starts in {veto}. To stop this and all other actions: `defib pause --reason WHY`{warning}");
-            let (playbook, node) = (chosen.playbook.name.clone(), chosen.node.clone());
+            let playbook = chosen.playbook.name.clone();
+            let node = chosen.node.clone();
             poll.batch.records.push(JournalRecord::Announced { run: run.id.clone(), playbook, node, text });
         }
         self.withdraw_superseded_proposal(&run, poll);
@@ -440,13 +443,15 @@ impl ClusterEngine {
     ) -> RecoveryPlan {
         let PlaybookEvaluation { playbook, node, check_results: results, .. } = evaluation;
         let steps: Vec<String> = playbook.steps.iter().map(|action| format!("{action} on {node}")).collect();
-        let (verify, is_read_only) = (&playbook.verify, playbook.is_read_only());
+        let verify = &playbook.verify;
+        let is_read_only = playbook.is_read_only();
         let view = self.view(poll);
         let limits =
             || self.history.ledger.check_budget(&budget_request(&view, playbook, node), poll.now).reason.to_string();
         let success = || {
-            let (findings, within, steady_for) =
-                (verify.describe(node), HumanDuration(verify.within), HumanDuration(verify.steady_for));
+            let findings = verify.describe(node);
+            let within = HumanDuration(verify.within);
+            let steady_for = HumanDuration(verify.steady_for);
             format!("{findings} must end within {within} after the step, and not return for {steady_for}")
         };
         RecoveryPlan {

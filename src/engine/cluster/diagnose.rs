@@ -25,7 +25,8 @@ fn evaluate_rule(
     subject: &FindingSubject,
     was_open: bool,
 ) -> RuleVerdict {
-    let (verdict, layer) = ((rule.assess)(view, subject, was_open), rule.layer());
+    let verdict = (rule.assess)(view, subject, was_open);
+    let layer = rule.layer();
     let lacks_credential = || {
         let applies = layer == StackLayer::Etcd
             || *subject == FindingSubject::Cluster && rule.probe_kinds.contains(&layer.primary_probe());
@@ -62,10 +63,12 @@ fn unverified_evidence(
 impl ClusterEngine {
     /// Re-evaluates every rule.
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
-        let (now, first) = (poll.now, poll.batch.records.len());
+        let now = poll.now;
+        let first = poll.batch.records.len();
         let mut tracker = std::mem::take(&mut self.tracked);
         for (key, tracked) in tracker.iter_mut_bottom_up() {
-            let (rule, was_open) = (tracked.rule, tracked.debouncer.open_since().is_some());
+            let rule = tracked.rule;
+            let was_open = tracked.debouncer.open_since().is_some();
             let verdict = evaluate_rule(&self.view(poll), rule, &key.subject, was_open);
             let timing = self.timing(rule);
             let raised = matches!(verdict, RuleVerdict::Raised(_)) && !was_open;

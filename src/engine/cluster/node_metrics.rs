@@ -49,8 +49,10 @@ fn vm_ids(view: &ClusterView<'_>, node: &NodeName) -> (Option<u64>, Option<u64>)
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
 fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
     let window = view.etcd_window(node).ok();
-    let (status, metrics) = (view.get::<EtcdStatus>(node).ok(), view.get::<EtcdMetrics>(node).ok());
-    let (machine, apiserver) = (view.get::<TalosMachine>(node).ok(), view.get::<ApiserverStatus>(node).ok());
+    let status = view.get::<EtcdStatus>(node).ok();
+    let metrics = view.get::<EtcdMetrics>(node).ok();
+    let machine = view.get::<TalosMachine>(node).ok();
+    let apiserver = view.get::<ApiserverStatus>(node).ok();
     let (vm, neighbour) = vm_ids(view, node);
     let percent = |available: u64, total: u64| (total > 0).then(|| 100.0 * available as f64 / total as f64);
     NodeMetrics {

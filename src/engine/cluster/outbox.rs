@@ -34,7 +34,8 @@ impl JournalOutbox {
 
     /// Starts the next batch with the records and outcomes buffered since the last one.
     pub(super) fn begin_batch(&mut self, cluster: ClusterId, at: UnixMs) -> JournalBatch {
-        let (outcomes, records) = (std::mem::take(&mut self.outcomes), std::mem::take(&mut self.records));
+        let outcomes = std::mem::take(&mut self.outcomes);
+        let records = std::mem::take(&mut self.records);
         JournalBatch { id: self.last_batch + 1, cluster, timestamp: at, outcomes, records, intents: Vec::new() }
     }
 

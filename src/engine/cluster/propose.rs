@@ -76,16 +76,19 @@ impl ClusterEngine {
         }
         self.runs.proposals.cooldowns.retain(|_, until| *until > now.mono);
         let Some(chosen) = evaluations.iter().find(|evaluation| self.may_be_proposed(evaluation, now)) else { return };
-        let (playbook, node) = (chosen.playbook.name.clone(), chosen.node.clone());
+        let playbook = chosen.playbook.name.clone();
+        let node = chosen.node.clone();
         let run = self.next_run_id();
-        let (ttl, warning) = (HumanDuration(PROPOSAL_TTL), chosen.playbook.proof.warning());
+        let ttl = HumanDuration(PROPOSAL_TTL);
+        let warning = chosen.playbook.proof.warning();
         // Operators read the rows of all clusters together, so the command names its cluster.
         let command = format!("defib approve {run} --cluster {}", self.id);
         let text = format!("proposed for {ttl}; it starts when a person approves it: {command}{warning}");
         let announced =
             JournalRecord::Announced { run: run.clone(), playbook: playbook.clone(), node: node.clone(), text };
         poll.batch.records.push(announced);
-        let (since, until) = (now.mono, now.mono + PROPOSAL_TTL);
+        let since = now.mono;
+        let until = now.mono + PROPOSAL_TTL;
         self.runs.proposals.current = Some(PendingProposal { run, playbook, node, since, until });
     }
 
@@ -149,7 +152,9 @@ impl ClusterEngine {
             let text = format!("{run} does not wait for an approval: it is over, or was never proposed");
             return Some(CommandReply::Refused(text));
         };
-        let (waive_for, pass_limits, by_name) = (false, false, false);
+        let waive_for = false;
+        let pass_limits = false;
+        let by_name = false;
         let operator = OperatorRequest {
             by: by.clone(),
             requested_at: proposal.since,
@@ -170,7 +175,8 @@ impl ClusterEngine {
         };
         self.runs.proposals.current = None;
         let run = self.begin_run(proposal.run, &chosen.evaluation, Some(operator), poll);
-        let (waive_for, pass_limits) = (false, false);
+        let waive_for = false;
+        let pass_limits = false;
         let order = RecordedCommand::Recover {
             run: run.clone(),
             playbook: proposal.playbook,

@@ -157,7 +157,8 @@ impl ClusterEngine {
                     let reason = format!("no end was reported within {}", HumanDuration(deadline));
                     let action = self.runs.in_flight.remove(&step).unwrap_or_default();
                     let outcome = StepOutcome::Unknown(reason);
-                    let (id, recorded) = (run.id.clone(), outcome.clone());
+                    let id = run.id.clone();
+                    let recorded = outcome.clone();
                     poll.batch.records.push(JournalRecord::Outcome {
                         run: id,
                         step: step.clone(),

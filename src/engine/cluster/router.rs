@@ -115,7 +115,8 @@ impl RouteSelector {
             .into_iter()
             .partition(|n| readiness_of(n) != ServerReadiness::NotReady);
         let suspects: Vec<NodeName> = std::mem::take(&mut self.route.suspect).into_iter().chain(failed).collect();
-        let (ready, suspect): (&mut Vec<NodeName>, _) = (&mut self.route.ready, &mut self.route.suspect);
+        let ready: &mut Vec<NodeName> = &mut self.route.ready;
+        let suspect = &mut self.route.suspect;
         *ready = retained;
         for node in suspects {
             match readiness_of(&node) {

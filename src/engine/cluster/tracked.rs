@@ -320,7 +320,8 @@ impl FindingTable {
     pub(crate) fn contradicted(&self) -> impl Iterator<Item = (&FindingKey, Option<&FindingKey>)> {
         let is_observed = move |tracked: &TrackedFinding| tracked.is_persistent() && tracked.unknown.is_none();
         let contradicted = move |(key, tracked): (&'_ FindingKey, &'_ TrackedFinding)| {
-            let (last, is_warning) = (tracked.last_seen()?, !tracked.rule.class.is_failure());
+            let last = tracked.last_seen()?;
+            let is_warning = !tracked.rule.class.is_failure();
             let same_rule =
                 || self.entries.iter().filter(|(peer, _)| peer.rule == key.rule && peer.subject != key.subject);
             let closed_since = |peer: &TrackedFinding| {

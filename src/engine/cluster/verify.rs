@@ -75,7 +75,8 @@ impl ClusterEngine {
         }
         let spec = &run.playbook.verify;
         let findings = spec.describe(&run.target_node);
-        let (view, probes) = (self.view(poll), self.verification_probes(&run, poll));
+        let view = self.view(poll);
+        let probes = self.verification_probes(&run, poll);
         let cleared = spec.finding_keys(&run.target_node).all(|key| self.is_cleared(&key))
             && check_probed_since(&self.observed.store, probes.iter(), ended).is_ok();
         let booted = has_booted(view, &run, ended);

@@ -107,7 +107,8 @@ parts! {
 /// Transitive closure of the `Always` dependencies, indexed by dependent, then by dependency.
 static TRANSITIVE_DEPENDENCIES: LazyLock<Vec<Vec<bool>>> = LazyLock::new(|| {
     let closure_of = |dependent: &ComponentSpec| {
-        let (mut needed, mut pending) = (vec![false; COMPONENTS.len()], vec![dependent.component]);
+        let mut needed = vec![false; COMPONENTS.len()];
+        let mut pending = vec![dependent.component];
         while let Some(component) = pending.pop() {
             let transitive = component
                 .spec()

@@ -151,7 +151,9 @@ fn rejection_message(lookup: ProbeLookup<'_>) -> Option<&str> {
 /// Returns the servers with invalid certificates if they show that defib's own clock is wrong: certificates of
 /// unrelated CAs are all invalid now, and were not issued together.
 pub(crate) fn detect_wrong_clock(view: &ClusterView<'_>) -> Option<String> {
-    let (mut servers, mut expiries, mut not_yet_valid) = (BTreeSet::new(), Vec::<UnixMs>::new(), false);
+    let mut servers = BTreeSet::new();
+    let mut expiries = Vec::<UnixMs>::new();
+    let mut not_yet_valid = false;
     for server in ALL_SERVERS {
         for node in view.nodes() {
             let Some(lookup) = server.direct_lookup(view, node) else { continue };

@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn every_rule_has_one_to_three_steps() {
         for rule in ALL_RULES {
-            let (name, steps) = (rule.name, rule.steps(false));
+            let name = rule.name;
+            let steps = rule.steps(false);
             assert!((1..=3).contains(&steps.len()) && steps.iter().all(|step| step.ends_with('.')), "{name}");
         }
     }

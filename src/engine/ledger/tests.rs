@@ -69,8 +69,11 @@ fn budget_in_fleet(
     at: ClockReading,
 ) -> BudgetStatus {
     let disruptive = DisruptionLimits::default();
-    let (limits, step) = (&playbook.limits, playbook.mutating_step());
-    let (cluster, node, playbook) = (&"c".into(), &node.into(), &*playbook.name);
+    let limits = &playbook.limits;
+    let step = playbook.mutating_step();
+    let cluster = &"c".into();
+    let node = &node.into();
+    let playbook = &*playbook.name;
     ledger.check_budget(
         &BudgetRequest { cluster, node, playbook, limits, step, disruption_limits: disruptive, fleet_usage },
         at,
@@ -309,7 +312,8 @@ fn ledger_is_empty_without_new_or_inherited_reservations() {
 
 #[test]
 fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
-    let (cluster, node) = ("c".to_owned(), "n".to_owned());
+    let cluster = "c".to_owned();
+    let node = "n".to_owned();
     let share = |run: &str, wall_s| Reservation {
         action: "prioritise-vm".into(),
         playbook: "q".into(),

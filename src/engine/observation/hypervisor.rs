@@ -136,7 +136,8 @@ impl HypervisorHost {
 /// `None` if either value is absent.
 #[expect(clippy::cast_precision_loss, reason = "a ratio in percent")]
 fn percent(part: Option<u64>, whole: Option<u64>) -> Option<f64> {
-    let (part, whole) = (part?, whole.filter(|whole| *whole > 0)?);
+    let part = part?;
+    let whole = whole.filter(|whole| *whole > 0)?;
     Some(part as f64 * 100.0 / whole as f64)
 }
 

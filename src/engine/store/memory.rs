@@ -150,7 +150,8 @@ impl MemoryTrend {
     /// Returns the growth in the hour that ended `ago` before `now`; `None` if there are no samples for that hour.
     pub(crate) fn growth_before(&self, ago: Duration, now: MonotonicTime) -> Option<MemoryGrowth> {
         let hour = || self.0.iter().filter(|minute| (ago..=ago + HOUR).contains(&now.since(minute.start)));
-        let (first, to) = (hour().next()?, hour().map(|minute| minute.max).max()?);
+        let first = hour().next()?;
+        let to = hour().map(|minute| minute.max).max()?;
         Some(MemoryGrowth { from: first.first, to, period: now.since(first.start).saturating_sub(ago) })
     }
 }

@@ -32,7 +32,8 @@ impl<'a> ClusterView<'a> {
             return None;
         };
         let outcome = ProbeOutcome::Healthy(ProbeData::TalosDmesg(logs.kernel.get(node)?.clone()));
-        let (target, kind) = (self.node_target(node), ProbeKind::TalosDmesg);
+        let target = self.node_target(node);
+        let kind = ProbeKind::TalosDmesg;
         read(&ClusterView {
             unverified_log: Some(&Observation { target, path: *path, kind, sent_at: *sent, finished_at: *at, outcome }),
             ..*self

@@ -107,8 +107,8 @@ impl RecordingCodec for ThresholdOverrides {
                 .ok_or_else(|| DecodeError::new(format!("there is no finding {finding}")))?;
             let value = f64::decode(value)?;
             let time = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("no time"));
-            let (known, timing) =
-                (rule.thresholds.iter().find(|known| known.name == name), thresholds.timing(rule.name, rule.timing));
+            let known = rule.thresholds.iter().find(|known| known.name == name);
+            let timing = thresholds.timing(rule.name, rule.timing);
             match (known, name.as_str()) {
                 (Some(threshold), _) => thresholds.set(threshold, value),
                 (None, OPENS_AFTER) => thresholds.set_timing(rule.name, DebounceTiming { open_after: time?, ..timing }),
@@ -131,7 +131,8 @@ impl RecordingCodec for FindingKey {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        let (rule, node): (String, Option<String>) = (decode_field(value, "rule")?, decode_field(value, "node")?);
+        let rule: String = decode_field(value, "rule")?;
+        let node: Option<String> = decode_field(value, "node")?;
         let rule =
             diagnosis::find_rule(&rule).ok_or_else(|| DecodeError::new(format!("there is no finding {rule}")))?;
         Ok(FindingKey { rule: rule.name, subject: node.map_or(FindingSubject::Cluster, FindingSubject::Node) })

@@ -391,7 +391,8 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
 #[must_use]
 pub fn find_recording(journal: &Path, cluster: &str, incident: &str, opened: UnixMs) -> Option<PathBuf> {
     let number = |id: &str| id.strip_prefix("I-")?.split('-').next()?.parse::<u64>().ok();
-    let (wanted, prefix) = (number(incident)?, format!("{}-", sanitize(cluster)));
+    let wanted = number(incident)?;
+    let prefix = format!("{}-", sanitize(cluster));
     let covers_incident = |entry: std::fs::DirEntry| {
         let recorded = number(entry.file_name().to_str()?.strip_prefix(&prefix)?)?;
         let modified = entry.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;

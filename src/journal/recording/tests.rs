@@ -52,7 +52,8 @@ fn hypervisor_events() -> Vec<EngineEvent> {
     };
     let observed = |kind, facts| {
         let target = ProbeTarget::Node(CLUSTER.to_owned(), "cp1".to_owned());
-        let (sent, at) = (MonotonicTime(1_000), MonotonicTime(1_002));
+        let sent = MonotonicTime(1_000);
+        let at = MonotonicTime(1_002);
         EngineEvent::Observed(Observation {
             target,
             path: ProbePath::Hypervisor,
@@ -134,7 +135,8 @@ fn optional_probe_events() -> [EngineEvent; 3] {
     );
     [(ProbeKind::Snapshots, ProbeData::Snapshots(facts)), (ProbeKind::Logs, ProbeData::Logs(logs)), subsystems].map(
         |(kind, facts)| {
-            let (target, outcome) = (ProbeTarget::Local(CLUSTER.to_owned()), ProbeOutcome::Healthy(facts));
+            let target = ProbeTarget::Local(CLUSTER.to_owned());
+            let outcome = ProbeOutcome::Healthy(facts);
             EngineEvent::Observed(Observation {
                 target,
                 path: ProbePath::Local,
@@ -277,7 +279,8 @@ fn only_recording(dir: &Path) -> PathBuf {
 fn incident_batch(at: ClockReading, id: &str, state: IncidentState) -> JournalBatch {
     let key =
         FindingKey { rule: "apiserver-down", subject: defib_engine::finding::FindingSubject::Node("cp1".to_owned()) };
-    let (root, findings) = (Some(key.clone()), vec![key]);
+    let root = Some(key.clone());
+    let findings = vec![key];
     let record = JournalRecord::Incident { incident: id.to_owned(), state, root, findings, text: String::new() };
     JournalBatch {
         id: 1,

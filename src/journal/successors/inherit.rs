@@ -157,7 +157,8 @@ fn inherit_permissions(
                 FindingSubject::Cluster => key.clone(),
                 FindingSubject::Node(_) => FindingKey { rule: key.rule, subject: FindingSubject::Node(node.clone()) },
             };
-            let (playbook, findings) = (unresolved.playbook.clone(), unresolved.findings.iter().map(rescope).collect());
+            let playbook = unresolved.playbook.clone();
+            let findings = unresolved.findings.iter().map(rescope).collect();
             saved.unresolved.entry(to.clone()).or_default().push(UnresolvedFindings {
                 playbook,
                 node: node.clone(),

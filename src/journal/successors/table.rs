@@ -11,7 +11,8 @@ const COLUMNS: &str = "cluster, node, address, watched, host_name, uuids";
 pub(crate) fn load_machines(connection: &Connection) -> rusqlite::Result<Vec<KnownMachine>> {
     let mut statement = connection.prepare("SELECT * FROM machine ORDER BY rowid")?;
     let from_row = |row: &rusqlite::Row<'_>| {
-        let (address, host_name) = (column_text(row, 2).ok(), column_text(row, 4).ok());
+        let address = column_text(row, 2).ok();
+        let host_name = column_text(row, 4).ok();
         let uuids = column_text(row, 5).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
         Ok(KnownMachine {
             cluster: column_text(row, 0)?,

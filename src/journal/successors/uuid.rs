@@ -41,7 +41,8 @@ pub fn match_by_uuid(known: &mut [KnownMachine], index: usize, uuid: &str, last_
         return SuccessorsBody::default();
     };
     machine.add_uuid(uuid);
-    let (to, name) = (machine.cluster.clone(), machine.node.clone());
+    let to = machine.cluster.clone();
+    let name = machine.node.clone();
     let had_uuid = |earlier: &KnownMachine| {
         earlier.uuids.iter().any(|known_uuid| known_uuid == uuid) && (&earlier.cluster, &earlier.node) != (&to, &name)
     };

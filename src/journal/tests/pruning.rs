@@ -130,14 +130,16 @@ impl ExpectedState {
     }
 
     fn apply(&mut self, journal: &Journal, event: &JournalTestEvent) {
-        let (at, boot) = (self.wall_time(), self.boot());
+        let at = self.wall_time();
+        let boot = self.boot();
         let write_record = |cluster: u8, entry: &JournalRecord| {
             let row = records::to_row(entry, &format!("c{cluster}"), at, Some(&boot));
             write_batch(journal, record_batch(vec![row])).unwrap();
             format!("c{cluster}")
         };
         let command = |order| JournalRecord::Command { operator: "kim".to_owned(), command: order };
-        let (playbook, node) = ("restart-kubelet".to_owned(), "cp1".to_owned());
+        let playbook = "restart-kubelet".to_owned();
+        let node = "cp1".to_owned();
         match *event {
             JournalTestEvent::SetClock(days) => self.clock_skew_days = days,
             JournalTestEvent::AdvanceHours(hours) => self.hours += hours,
@@ -153,7 +155,8 @@ impl ExpectedState {
                 self.reserved.push((run, self.hours));
             }
             JournalTestEvent::Pause(cluster) => {
-                let (reason, until) = ("racks".to_owned(), at.after(Duration::from_secs(60)));
+                let reason = "racks".to_owned();
+                let until = at.after(Duration::from_secs(60));
                 self.paused.insert(write_record(
                     cluster,
                     &command(RecordedCommand::Pause { reason, until, all_clusters: false }),

@@ -83,7 +83,8 @@ fn unfinished_run_is_reported_to_next_process_only() {
 #[test]
 fn restores_open_incidents_and_unresolved_runs() {
     let key = |rule: &str, node: &str| defib_engine::diagnosis::find_rule(rule).unwrap().finding_key(&node.to_owned());
-    let (down, hung) = (key("apiserver-down", "cp1"), key("etcd-member-hung", "cp2"));
+    let down = key("apiserver-down", "cp1");
+    let hung = key("etcd-member-hung", "cp2");
     let incident = |id: &str, state, keys: &[&FindingKey]| JournalRecord::Incident {
         incident: id.to_owned(),
         state,

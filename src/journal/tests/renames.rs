@@ -33,7 +33,9 @@ impl JournalFixture {
             let spec = parts.next().unwrap();
             let uuids = parts.map(|end| format!("00000000-0000-0000-0000-{end:0>12}")).collect();
             let [cluster, node, address] = spec.split(['/', '@']).collect::<Vec<_>>()[..] else { panic!("{spec}") };
-            let (cluster, node, address) = (cluster.to_owned(), node.to_owned(), Some(address.to_owned()));
+            let cluster = cluster.to_owned();
+            let node = node.to_owned();
+            let address = Some(address.to_owned());
             KnownMachine { cluster, node, address, watched: true, host_name: None, uuids }
         };
         let watched = Some((NOW.0, config.split(' ').map(parse_machine).collect()));

@@ -98,7 +98,8 @@ fn talos_commands(
     let all_addresses: Vec<String> = copies.iter().map(|copy| address(&copy.node)).collect();
     let new_command = |purpose: String, command: String| RestoreCommand { purpose, command };
     let backup_command = |copy: &restoration::EtcdDataCopy| {
-        let (node, address) = (&copy.node, address(&copy.node));
+        let node = &copy.node;
+        let address = address(&copy.node);
         let command = match copy.source {
             EtcdCopySource::Unavailable => return None,
             EtcdCopySource::Member => format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db"),

@@ -356,7 +356,8 @@ pub struct StateContext {
 impl StateContext {
     /// Creates the context for a state that does not come from a daemon.
     pub fn without_daemon(context: TextContext<'_>, now: ClockReading) -> StateContext {
-        let (cluster, mode) = (context.cluster.clone(), context.mode);
+        let cluster = context.cluster.clone();
+        let mode = context.mode;
         StateContext { cluster, mode, as_of_ms: now.wall.0, now: now.mono, ..StateContext::default() }
     }
 }
@@ -409,7 +410,8 @@ pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterS
         text: harm.loss.to_string(),
         ack_command: harm.ack_command(&state_context.cluster.name),
     });
-    let (route, vip) = (ApiRouteJson::from_route(context, &status.route), state_context.cluster.endpoint(status));
+    let route = ApiRouteJson::from_route(context, &status.route);
+    let vip = state_context.cluster.endpoint(status);
     ClusterStateJson {
         version: API_VERSION,
         process: state_context.process,

@@ -114,7 +114,8 @@ pub(super) async fn listen_for_acks(receiver: ReceiverConfig, hub: Arc<StatusHub
 async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut String) {
     let mut backoff = INITIAL_BACKOFF;
     loop {
-        let (start, query) = (Instant::now(), format!("since={since}"));
+        let start = Instant::now();
+        let query = format!("since={since}");
         let on_line = |line: &[u8]| {
             let line: NtfyEvent = serde_json::from_slice(line).unwrap_or_default();
             if line.event == "message"

@@ -60,7 +60,8 @@ fn encode_subject(title: &str) -> String {
     if title.is_ascii() {
         return title;
     }
-    let (mut words, mut rest) = (Vec::new(), title.as_str());
+    let mut words = Vec::new();
+    let mut rest = title.as_str();
     while !rest.is_empty() {
         let (word, after) = rest.split_at(rest.floor_char_boundary(MAX_ENCODED_WORD_BYTES));
         words.push(format!("=?utf-8?B?{}?=", BASE64_STANDARD.encode(word)));
@@ -85,8 +86,11 @@ async fn run_command(mut command: Command, input: &str, time_limit: Duration) ->
     let spawn_error = |error: io::Error| SendError::SpawnFailed(error.to_string());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut group = ProcessGroup(command.spawn().map_err(spawn_error)?);
-    let (stdin, stdout, stderr) = (group.0.stdin.take(), group.0.stdout.take(), group.0.stderr.take());
-    let (mut stdout_bytes, mut stderr_bytes) = (Vec::new(), Vec::new());
+    let stdin = group.0.stdin.take();
+    let stdout = group.0.stdout.take();
+    let stderr = group.0.stderr.take();
+    let mut stdout_bytes = Vec::new();
+    let mut stderr_bytes = Vec::new();
     let status = {
         let write_stdin = async {
             if let Some(mut stdin) = stdin {

@@ -168,7 +168,8 @@ mod tests {
             ("https://[::1]:8443", "", false),
             ("https://LOCALHOST", "", false),
         ] {
-            let (settings, uri) = (settings("proxy.example:3128", no_proxy), target.parse().unwrap());
+            let settings = settings("proxy.example:3128", no_proxy);
+            let uri = target.parse().unwrap();
             assert_eq!(settings.proxy_for(&uri).is_some(), expected, "{target} with {no_proxy}");
             assert!(!settings.is_unsupported_for(&uri), "{target} with {no_proxy}");
         }
@@ -185,7 +186,8 @@ mod tests {
             let _ = stream.read(&mut [0; 4_096]).await;
             let _ = stream.write_all(b"HTTP/1.1 407 Who\r\n\r\n").await;
         });
-        let (server, receiver) = (server.await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let server = server.await;
+        let receiver = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = receiver.local_addr().unwrap().port();
         // The resolver reads this as 127.0.0.1, without DNS.
         let target = format!("https://127.1:{port}").parse().unwrap();
@@ -216,9 +218,10 @@ mod tests {
 
     #[tokio::test]
     async fn unresponsive_addresses_do_not_exhaust_timeout() {
-        let ((unresponsive, _queued), open) =
-            (congested_listener().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let (unresponsive, open) = (unresponsive.local_addr().unwrap(), open.local_addr().unwrap());
+        let (unresponsive, _queued) = congested_listener().await;
+        let open = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let unresponsive = unresponsive.local_addr().unwrap();
+        let open = open.local_addr().unwrap();
         assert_eq!(dial(vec![unresponsive, unresponsive, open]).await.unwrap().peer_addr().unwrap(), open);
     }
 }

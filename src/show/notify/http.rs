@@ -171,8 +171,8 @@ pub(super) fn parse_url(text: &str) -> Result<(Uri, u16), SendError> {
     // A `/` in a password ends the authority, so the beginning of the password is taken for a port.
     let bad_port = if text.contains('@') { SendError::UnescapedPassword } else { SendError::InvalidPort };
     let uri: Uri = text.parse().map_err(|_| SendError::InvalidUrl)?;
-    let (authority, host) =
-        (uri.authority().map_or("", |authority| authority.as_str()), uri.host().unwrap_or_default());
+    let authority = uri.authority().map_or("", |authority| authority.as_str());
+    let host = uri.host().unwrap_or_default();
     let default_port = match uri.scheme_str() {
         _ if bare_host(&uri).is_empty() => return Err(SendError::InvalidUrl),
         Some("http") => 80,
@@ -216,7 +216,9 @@ async fn read_lines(response: Response<Incoming>, mut on_line: impl FnMut(&[u8])
     if !response.status().is_success() {
         return read_response(response).await.map(drop);
     }
-    let (mut body, mut line, mut bytes_read) = (response.into_body(), Vec::new(), 0);
+    let mut body = response.into_body();
+    let mut line = Vec::new();
+    let mut bytes_read = 0;
     while bytes_read < MAX_STREAM_BYTES
         && let Ok(Some(Ok(frame))) = timeout(STREAM_IDLE_TIMEOUT, body.frame()).await
     {

@@ -95,7 +95,8 @@ async fn send_notifications(
     let mut threads = NotificationThreads::default();
     journal_rows.iter().for_each(|row| threads.apply_row(row.into(), &row.cluster, &row.body, now));
     let mut due = threads.close_unwatched(&watched_names(hub), now);
-    let (mut outbox, mut journal_rows) = (NotificationOutbox::new(journal, hub.clock()), Some(journal_rows));
+    let mut outbox = NotificationOutbox::new(journal, hub.clock());
+    let mut journal_rows = Some(journal_rows);
     loop {
         // A reload publishes its renames before it changes the receivers, so the records below include them.
         let changed = journal_rows.is_some() || receivers.has_changed().unwrap_or(false);

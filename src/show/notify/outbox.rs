@@ -109,7 +109,8 @@ impl NotificationOutbox {
         for (receiver, queue, _) in &self.queues {
             for notice in group_for_receiver(receiver, notices.clone()) {
                 if let Err(error) = queue.try_send(notice) {
-                    let (receiver, key) = (&receiver.name, error.into_inner().key);
+                    let receiver = &receiver.name;
+                    let key = error.into_inner().key;
                     tracing::error!(
                         to = receiver,
                         key,
@@ -149,7 +150,8 @@ fn delivery_record(receiver: &str, key: &str, clock: Clock) -> NewRecord {
 
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.
 fn undelivered(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
-    let (mut pending, mut known) = (Vec::<NoticeBody>::new(), false);
+    let mut pending = Vec::<NoticeBody>::new();
+    let mut known = false;
     for row in rows {
         match &row.body {
             RecordBody::Notice(notice) => pending.push(notice.clone()),
@@ -210,7 +212,8 @@ async fn send_with_retry(
     health: &SubsystemHealthReporter,
     clock: Clock,
 ) {
-    let (mut backoff, mut unexpected_responses) = (INITIAL_BACKOFF, 0);
+    let mut backoff = INITIAL_BACKOFF;
+    let mut unexpected_responses = 0;
     loop {
         let now = clock.now().wall;
         if now.since(UnixMs(notice.at_ms)) > MAX_MESSAGE_AGE {

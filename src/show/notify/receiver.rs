@@ -154,7 +154,8 @@ pub async fn send_notification(
     notice: &NoticeBody,
     now: UnixMs,
 ) -> Result<String, SendError> {
-    let (quiet, link) = (is_quiet(receiver, notice), acknowledge::ack_link(receiver, notice));
+    let quiet = is_quiet(receiver, notice);
+    let link = acknowledge::ack_link(receiver, notice);
     let link = link.as_deref();
     let secrets = ReceiverSecrets::load(receiver).await?;
     let requests = match receiver.kind {

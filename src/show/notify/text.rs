@@ -83,7 +83,8 @@ fn describe_action(action: &str) -> String {
 fn defang(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for (index, ch) in text.char_indices() {
-        let (before, rest) = (&text[..index], &text[index + ch.len_utf8()..]);
+        let before = &text[..index];
+        let rest = &text[index + ch.len_utf8()..];
         let in_word = before.ends_with(char::is_alphanumeric);
         let after_www = || before.get(index.saturating_sub(3)..).is_some_and(|end| end.eq_ignore_ascii_case("www"));
         match ch {

@@ -111,7 +111,8 @@ pub fn read_incident_records(
         RecordFilter { cluster: Some(&incident.cluster), include_process_records: true, ..RecordFilter::default() };
     let recent = reader.query_records(MAX_ROWS, &RecordFilter { since: Some((from_ms, &[])), until_ms, ..filter })?;
     let truncated = recent.rows.len() == MAX_ROWS;
-    let (kinds, since) = (&["finding", "start"], Some((from_ms, &["start"][..])));
+    let kinds = &["finding", "start"];
+    let since = Some((from_ms, &["start"][..]));
     let earlier = reader.query_records(MAX_ROWS, &RecordFilter { kinds, since, until_ms: Some(from_ms), ..filter })?;
     let mut rows: Vec<RecordRow> = earlier.rows.into_iter().chain(recent.rows).collect();
     rows.sort_by_key(|row| row.seq);

@@ -116,7 +116,9 @@ mod tests {
                 Finding { key: root.clone(), layer: rule.layer(), class: rule.class, ..status.findings[0].clone() };
             status.findings.extend(open.then_some(root_finding));
             let findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
-            let (id, opened, state) = ("I-1".to_owned(), MonotonicTime(0), IncidentState::Open);
+            let id = "I-1".to_owned();
+            let opened = MonotonicTime(0);
+            let state = IncidentState::Open;
             status.incidents.push(Incident {
                 id,
                 opened_at: opened,

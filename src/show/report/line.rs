@@ -133,7 +133,8 @@ fn decision(decision: &DecisionBody) -> String {
 /// Who gave which command.
 fn command(command: &CommandBody) -> String {
     let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (by, target) = (&command.operator, format!("{} on {}", or_empty(&command.playbook), or_empty(&command.node)));
+    let by = &command.operator;
+    let target = format!("{} on {}", or_empty(&command.playbook), or_empty(&command.node));
     match &command.command {
         CommandKind::Pause => {
             let until = command.until_ms.map_or_else(String::new, wall_clock::format_date_time);

@@ -256,7 +256,8 @@ pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
 /// Wraps a command with trailing backslashes, so that a shell runs it as printed. A quoted argument is broken only if
 /// it is longer than a line. Such an argument is a patch, in which YAML folds a line break into a space.
 fn wrap_command(command: &str, indent: usize, columns: usize) -> Vec<String> {
-    let (width, margin) = (|text: &str| text.chars().count(), " ".repeat(indent + 2));
+    let width = |text: &str| text.chars().count();
+    let margin = " ".repeat(indent + 2);
     let room = columns.saturating_sub(margin.len() + 2).max(1);
     let mut quote = None;
     let is_separator = |ch: char| {
@@ -265,7 +266,8 @@ fn wrap_command(command: &str, indent: usize, columns: usize) -> Vec<String> {
         ch == ' ' && quote.is_none()
     };
     let start = command.len() - command.trim_start().len();
-    let (mut lines, mut line) = (Vec::new(), command[..start].to_owned());
+    let mut lines = Vec::new();
+    let mut line = command[..start].to_owned();
     for argument in command[start..].split(is_separator) {
         let words: Vec<&str> = if width(argument) > room { argument.split(' ').collect() } else { vec![argument] };
         for (index, word) in words.into_iter().enumerate() {

@@ -229,7 +229,9 @@ mod tests {
 
     #[test]
     fn many_clusters_that_change_at_once_take_few_batches() {
-        let (config, mut recorder, mut batches) = (test_config(500), StateRecorder::default(), Vec::new());
+        let config = test_config(500);
+        let mut recorder = StateRecorder::default();
+        let mut batches = Vec::new();
         for (ms, watched) in (0..).zip(&config.clusters) {
             recorder.observe(&watched.name, &ClusterStatus::default());
             batches.push(recorder.take_due_records(&config, at(ms)).len());
@@ -241,8 +243,12 @@ mod tests {
 
     #[test]
     fn a_pause_by_a_window_is_shown_without_a_daemon_until_it_ends() {
-        let (config, mut recorder, mut history) = (test_config(1), StateRecorder::default(), JournalHistory::default());
-        let (by, reason, blocked_class) = ("defib.yaml".to_owned(), "a window".to_owned(), ActionClass::Harmless);
+        let config = test_config(1);
+        let mut recorder = StateRecorder::default();
+        let mut history = JournalHistory::default();
+        let by = "defib.yaml".to_owned();
+        let reason = "a window".to_owned();
+        let blocked_class = ActionClass::Harmless;
         let pause = ClusterPause {
             kind: PauseKind::Window,
             by,
@@ -266,7 +272,8 @@ mod tests {
 
     #[test]
     fn state_is_rewritten_after_journal_recovers() {
-        let (config, mut recorder) = (test_config(1), StateRecorder::default());
+        let config = test_config(1);
+        let mut recorder = StateRecorder::default();
         let rows = [true, true, false, true, true].map(|store_answers| {
             recorder.observe("c0", &ClusterStatus { journal_available: store_answers, ..ClusterStatus::default() });
             recorder.take_due_records(&config, at(0)).len()
@@ -277,7 +284,8 @@ mod tests {
     #[test]
     fn a_cluster_that_flaps_cannot_fill_the_journal_and_its_last_state_is_written() {
         let config = test_config(1);
-        let (mut recorder, mut rows) = (StateRecorder::default(), Vec::new());
+        let mut recorder = StateRecorder::default();
+        let mut rows = Vec::new();
         for second in 0..3_700 {
             let now = at(second * 1_000);
             recorder.observe(

@@ -485,7 +485,8 @@ fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bo
 /// Summarizes a one-shot check: how many probes ran, and their outcomes.
 fn probe_summary(report: &CheckReport) -> String {
     let count = |outcome: fn(&str) -> bool| report.probes.iter().filter(|probe| outcome(&probe.outcome)).count();
-    let (healthy, unknown) = (count(|outcome| outcome == "healthy"), count(|outcome| outcome == "unknown"));
+    let healthy = count(|outcome| outcome == "healthy");
+    let unknown = count(|outcome| outcome == "unknown");
     format!(
         "Seen once, at {}: {} probes, {healthy} ok, {} failed, {unknown} unknown. Nothing was changed.",
         wall_clock::format_date_time(report.at_ms),

@@ -189,7 +189,8 @@ impl TimelineBuilder {
     }
 
     fn apply(&mut self, stamp: RecordStamp, cluster: &str, body: &RecordBody) {
-        let (at, event) = (UnixMs(stamp.at_ms), self.history.apply_and_prune(stamp, cluster, body));
+        let at = UnixMs(stamp.at_ms);
+        let event = self.history.apply_and_prune(stamp, cluster, body);
         match body {
             // Advice does not belong to an outage.
             RecordBody::Finding(finding)

@@ -94,14 +94,16 @@ pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Res
         }
         "resume" => Ok(OperatorAction::Resume { cluster: Some(cluster) }),
         "recover" => {
-            let (playbook, node) =
-                (field("playbook").ok_or("which playbook?")?, field("node").ok_or("on which node?")?);
+            let playbook = field("playbook").ok_or("which playbook?")?;
+            let node = field("node").ok_or("on which node?")?;
             let plan = field("plan").ok_or("the plan that you saw is missing: review it again")?;
             if form.get("confirm") != node {
                 return Err(format!("not confirmed: type the node's name, {node}, beside the button"));
             }
             let RecoverOptions { waive_for, pass_limits } = RecoverOptions::from_form(form);
-            let (playbook, node, plan) = (Some(playbook), Some(node), Some(plan));
+            let playbook = Some(playbook);
+            let node = Some(node);
+            let plan = Some(plan);
             Ok(OperatorAction::Recover(RecoveryRequest { cluster, playbook, node, plan, waive_for, pass_limits }))
         }
         _ => Err("there is no such action".to_owned()),

@@ -76,7 +76,8 @@ pub(super) fn layer_periods(layer: StackLayer, rows: &[RecordRow], from_ms: i64,
     let ends = points.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([now_ms]);
     let mut periods: Vec<LevelPeriod> = Vec::new();
     for (&(start, level), end) in points.iter().zip(ends) {
-        let (from_ms, until_ms) = (start.max(from_ms), end.min(now_ms));
+        let from_ms = start.max(from_ms);
+        let until_ms = end.min(now_ms);
         if from_ms >= until_ms {
             continue;
         }

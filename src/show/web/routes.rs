@@ -57,7 +57,8 @@ pub(super) async fn handle_get(
     let after = || query.get("after").and_then(|text| text.parse().ok());
     match rest.split('/').collect::<Vec<_>>().as_slice() {
         ["status"] => {
-            let (name, shared_hub) = (query.get("cluster").cloned(), Arc::clone(hub));
+            let name = query.get("cluster").cloned();
+            let shared_hub = Arc::clone(hub);
             on_worker(hub, workers, move || status_response(&shared_hub, name.as_deref())).await
         }
         ["clusters", name, "plans"] => {
@@ -70,7 +71,8 @@ pub(super) async fn handle_get(
             submit_command(hub, user, OperatorAction::Preview(recover)).await
         }
         ["history"] => {
-            let (records, shared_hub) = (hub.records_after(after().unwrap_or(0)), Arc::clone(hub));
+            let records = hub.records_after(after().unwrap_or(0));
+            let shared_hub = Arc::clone(hub);
             let records = move || {
                 records.iter().map(|(revision, record)| api::record_to_json(*revision, record)).collect::<Vec<_>>()
             };

@@ -102,8 +102,9 @@ impl DashboardSite {
         journal: PathBuf,
     ) -> DashboardSite {
         let stream_permits = Arc::new(Semaphore::new(events::MAX_STREAMS));
-        let (submissions, last_outages, workers) =
-            (SubmissionLog::default(), LastOutageCache::default(), BlockingPool::default());
+        let submissions = SubmissionLog::default();
+        let last_outages = LastOutageCache::default();
+        let workers = BlockingPool::default();
         DashboardSite { hub, monitoring, journal, guard, logins, submissions, last_outages, workers, stream_permits }
     }
 
@@ -144,7 +145,8 @@ impl DashboardSite {
             ["", "findings"] => html_response(StatusCode::OK, page::findings(&self.tabs(), self.age())),
             ["", "open"] => self.redeem_login_link(query.get("key")),
             ["", "events"] => {
-                let (cluster, window) = (query.get("cluster").to_owned(), TimeWindow::from_name(query.get("window")));
+                let cluster = query.get("cluster").to_owned();
+                let window = TimeWindow::from_name(query.get("window"));
                 self.event_stream(PageView { cluster, window, can_act: self.logins.session_user(headers).is_some() })
             }
             // Other clients follow the events over the socket.
@@ -164,11 +166,14 @@ impl DashboardSite {
                 self.logs_page(url_decode(name), url_decode(node), query.get("grep").to_owned()).await
             }
             ["", "clusters", name, "incidents", id] => {
-                let (name, id, markdown) = (url_decode(name), url_decode(id), query.get("as") == "markdown");
+                let name = url_decode(name);
+                let id = url_decode(id);
+                let markdown = query.get("as") == "markdown";
                 self.render_on_worker(move |site| site.incident_page(&name, &id, markdown)).await
             }
             ["", "clusters", name] => {
-                let (window, flash) = (TimeWindow::from_name(query.get("window")), query.get("said").to_owned());
+                let window = TimeWindow::from_name(query.get("window"));
+                let flash = query.get("said").to_owned();
                 let token = self.form_token(headers);
                 let view = PageView { cluster: url_decode(name), window, can_act: token.is_some() };
                 self.render_on_worker(move |site| site.cluster_page(&view, &flash, token.as_ref())).await
@@ -196,7 +201,8 @@ impl DashboardSite {
 
     /// The last days of every cluster, as far as the journal can be read.
     fn uptime_days(&self) -> DaysByCluster {
-        let (config, now_ms) = (self.hub.settings(), self.age().as_of_ms);
+        let config = self.hub.settings();
+        let now_ms = self.age().as_of_ms;
         let reader =
             JournalReader::open(&self.journal).ok().filter(|_| config.clusters.len() <= MAX_CLUSTERS_WITH_UPTIME);
         let days = |entry: &WatchedCluster| {
@@ -206,7 +212,8 @@ impl DashboardSite {
     }
 
     fn incident_page(&self, name: &str, id: &str, markdown: bool) -> HttpResponse {
-        let (config, age) = (self.hub.settings(), self.age());
+        let config = self.hub.settings();
+        let age = self.age();
         let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
             return self.not_found();
         };
@@ -245,7 +252,8 @@ impl DashboardSite {
 
     /// Reads the history shown on the page of a usable cluster.
     fn uptime_history(&self, watched: &WatchedCluster, config: &HubSettings) -> Result<UptimeHistory, JournalError> {
-        let (reader, now_ms) = (JournalReader::open(&self.journal)?, self.age().as_of_ms);
+        let reader = JournalReader::open(&self.journal)?;
+        let now_ms = self.age().as_of_ms;
         let last_outage = self.last_outages.get(&reader, (watched, config), now_ms)?;
         Ok(UptimeHistory { days: archive::read_days(&reader, &watched.name, now_ms)?, last_outage })
     }
@@ -258,7 +266,8 @@ impl DashboardSite {
     }
 
     fn age(&self) -> PageAge {
-        let (loop_lag, now) = (self.hub.loop_lag(), self.hub.clock().now());
+        let loop_lag = self.hub.loop_lag();
+        let now = self.hub.clock().now();
         PageAge {
             as_of_ms: now.wall.before(loop_lag).0,
             loop_lag,
@@ -390,7 +399,8 @@ impl DashboardSite {
             Err(error) => Err(error.to_string()),
         };
         let (_, status) = self.hub.latest(name);
-        let (tabs, age) = (self.tabs(), self.age());
+        let tabs = self.tabs();
+        let age = self.age();
         let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
         html_response(
             StatusCode::OK,

@@ -134,7 +134,8 @@ struct SocketState {
 async fn handle_connection(stream: UnixStream, state: Arc<SocketState>) {
     let username = stream.peer_cred().map_or_else(|_| "unknown".to_owned(), |peer| user::user_at_host(peer.uid()));
     let service = hyper::service::service_fn(move |request| {
-        let (state, username) = (Arc::clone(&state), username.clone());
+        let state = Arc::clone(&state);
+        let username = username.clone();
         async move { Ok::<_, Infallible>(respond(&state, username, request).await) }
     });
     let connection = hyper::server::conn::http1::Builder::new()

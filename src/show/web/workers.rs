@@ -47,7 +47,8 @@ mod tests {
         for _ in 0..=MAX_CONCURRENT {
             let (release, released) = sync_channel::<()>(0);
             releases.push(release);
-            let (workers, started_tx) = (Arc::clone(&workers), started_tx.clone());
+            let workers = Arc::clone(&workers);
+            let started_tx = started_tx.clone();
             let work = move || {
                 let _ = (started_tx.send(()), released.recv());
             };

@@ -75,7 +75,8 @@ fn main() -> ExitCode {
 
 fn measure() -> Result<AllocationOutput, defib::yaml::YamlErrors> {
     let (mut world, mut fleet) = world::setup()?;
-    let (mut output, mut last_outcomes) = (AllocationOutput::default(), BTreeMap::new());
+    let mut output = AllocationOutput::default();
+    let mut last_outcomes = BTreeMap::new();
     for second in 1..=WARMUP_S + COUNTED_S {
         for (at, event) in world.events_until(MonotonicTime(0) + Duration::from_secs(second)) {
             let now = world::now(at);

@@ -79,8 +79,9 @@ fn measure() -> Result<TimingOutput, defib::yaml::YamlErrors> {
     let mut output = TimingOutput { clusters: CLUSTERS, ..TimingOutput::default() };
     for second in 1..=WARMUP_S + MEASURED_S {
         let events = world.events_until(MonotonicTime(0) + Duration::from_secs(second));
-        let (mut ingesting, mut evaluating, mut idling) =
-            (OperationTimer::default(), OperationTimer::default(), OperationTimer::default());
+        let mut ingesting = OperationTimer::default();
+        let mut evaluating = OperationTimer::default();
+        let mut idling = OperationTimer::default();
         for (at, event) in events {
             let now = world::now(at);
             let began = Instant::now();

@@ -175,7 +175,8 @@ impl FindingReader {
                 RecordBody::Route(route) => {
                     // A route that stays direct is written again when the order of the API servers changes.
                     if route.direct != std::mem::replace(&mut self.direct, route.direct) {
-                        let (name, scope) = (row.kind, "cluster".to_owned());
+                        let name = row.kind;
+                        let scope = "cluster".to_owned();
                         events.push(FindingEvent { at_ms: row.at_ms, name, scope, raised: route.direct });
                     }
                     continue;

@@ -31,7 +31,8 @@ fn measure_on(lab: &Lab, span: Duration, progress: fn(&str)) -> Result<Vec<Measu
     // Skip the first half, which covers startup and the first round of every probe.
     progress(&format!("lets defib run watch three nodes for {} s", span.as_secs()));
     std::thread::sleep(span / 2);
-    let (before, measuring_since) = (proc::cpu_time(daemon.pid())?, Instant::now());
+    let before = proc::cpu_time(daemon.pid())?;
+    let measuring_since = Instant::now();
     std::thread::sleep(span.saturating_sub(began.elapsed()));
     let spent = proc::cpu_time(daemon.pid())?.saturating_sub(before);
     daemon.check_running()?;

@@ -50,7 +50,9 @@ impl Measurement {
     ) -> Self {
         samples.sort_by(f64::total_cmp);
         let at = |percent| percentile(&samples, percent);
-        let (p50, p99, max) = (at(50), at(99), at(100));
+        let p50 = at(50);
+        let p99 = at(99);
+        let max = at(100);
         let met = goal.filter(|_| !samples.is_empty()).map(|goal| match goal {
             MeasurementGoal::P99(bound) => p99 <= bound,
             MeasurementGoal::Median(bound) => p50 <= bound,

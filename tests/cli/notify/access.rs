@@ -24,8 +24,10 @@ fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
     let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
     let config =
         ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key);
-    let (config, listener) = (Arc::new(config.unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (port, (sender, requests)) = (listener.local_addr().unwrap().port(), channel());
+    let config = Arc::new(config.unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let (sender, requests) = channel();
     std::thread::spawn(move || {
         for mut reader in listener.incoming().flatten().map(BufReader::new) {
             let Ok(Some(connect)) = read_request(&mut reader) else { continue };
@@ -44,7 +46,8 @@ fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
 
 #[test]
 fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
-    let (inbox, (port, certificate, requests)) = (MockReceiver::new(200), start_proxy("receiver.invalid"));
+    let inbox = MockReceiver::new(200);
+    let (port, certificate, requests) = start_proxy("receiver.invalid");
     let stage = env_with_receivers(&inbox, &[("webhook", ""), ("ntfy", "/topic")]);
     std::fs::write(stage.path("webhook"), "https://receiver.invalid/hook").unwrap();
     std::fs::write(stage.path("ca.pem"), certificate).unwrap();
@@ -95,7 +98,8 @@ fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
 
 #[test]
 fn quoted_secret_signs_verbatim_with_a_warning() {
-    let (inbox, stage) = (MockReceiver::new(200), CliEnv::new());
+    let inbox = MockReceiver::new(200);
+    let stage = CliEnv::new();
     std::fs::write(stage.path("url"), format!("http://127.0.0.1:{}/hook", inbox.port)).unwrap();
     std::fs::write(stage.path("secret"), "\"s3cret\"\n").unwrap();
     stage.append_config("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");

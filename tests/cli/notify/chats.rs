@@ -24,7 +24,8 @@ fn collapse_whitespace(text: &str) -> String {
 
 #[test]
 fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
-    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    let stage = CliEnv::new();
+    let services = FakeServices::start(false);
     stage.append_config(&services.configure(&stage));
     let (code, stdout, _) = stage.run(&["notify", "test"]);
     assert_eq!((code, stdout.matches(" took it").count()), (0, 5), "{stdout}");
@@ -39,13 +40,15 @@ fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
 
 #[test]
 fn extreme_messages_are_accepted_and_invalid_ones_rejected() {
-    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    let stage = CliEnv::new();
+    let services = FakeServices::start(false);
     stage.append_config(&format!("names: [ops.example]\n{}", services.configure(&stage)));
     let markup = "Why: <b>&amp; **a** @kim a.example <!channel> \\` `x<y` 😀\nWhy: `a<b` *c* &\n\nRunbook: https://wiki.example/?a=1&b=2";
     for text in
         [markup.to_owned(), "*".repeat(3_000), "😀".repeat(750), "You: `a` b `c`\n".repeat(100), "<&>".repeat(1_000)]
     {
-        let (title, ticket) = (format!("{}: <Outage>", "é".repeat(1_100)), "ab".repeat(12));
+        let title = format!("{}: <Outage>", "é".repeat(1_100));
+        let ticket = "ab".repeat(12);
         notify_all(
             &stage,
             &NoticeBody { title, text, ack_token: ticket, event: NoticeEvent::Outage, ..NoticeBody::default() },
@@ -70,7 +73,8 @@ fn extreme_messages_are_accepted_and_invalid_ones_rejected() {
 
 #[test]
 fn rate_limited_request_is_retried_after_the_given_delay() {
-    let (stage, services) = (CliEnv::with_outage(), FakeServices::start(true));
+    let stage = CliEnv::with_outage();
+    let services = FakeServices::start(true);
     stage.append_config(&services.configure(&stage));
     let _daemon = stage.start_daemon();
     for name in SERVICE_NAMES {
@@ -83,13 +87,16 @@ fn rate_limited_request_is_retried_after_the_given_delay() {
 
 #[test]
 fn pagerduty_triggers_again_when_a_degraded_cluster_fails() {
-    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    let stage = CliEnv::new();
+    let services = FakeServices::start(false);
     stage.append_config(&services.configure(&stage));
     let mut at_ms = 0;
     let mut alerts_after = |event: NoticeEvent, critical: bool, acknowledged: bool| {
         at_ms += 1;
-        let (key, acknowledged) = (format!("prod/I-1/{at_ms}"), acknowledged.then(NoticeAck::default));
-        let (title, text) = ("prod".to_owned(), "Why: a".to_owned());
+        let key = format!("prod/I-1/{at_ms}");
+        let acknowledged = acknowledged.then(NoticeAck::default);
+        let title = "prod".to_owned();
+        let text = "Why: a".to_owned();
         notify_all(
             &stage,
             &NoticeBody { key, event, critical, ack: acknowledged, title, text, at_ms, ..NoticeBody::default() },
@@ -133,7 +140,8 @@ fn command_receiver_gets_its_input_format_without_a_shell() {
 
 #[test]
 fn rehearsed_outage_reaches_every_service_as_readable_text() {
-    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    let stage = CliEnv::new();
+    let services = FakeServices::start(false);
     let command_receiver =
         format!("  - {{ name: log, to: command, command: [tee, -a, \"{}\"] }}\n", stage.path("log").display());
     std::fs::write(
@@ -157,7 +165,8 @@ fn rehearsed_outage_reaches_every_service_as_readable_text() {
 
 #[test]
 fn non_ascii_runbook_url_is_a_link_at_every_service() {
-    let (stage, services) = (CliEnv::new(), FakeServices::start(false));
+    let stage = CliEnv::new();
+    let services = FakeServices::start(false);
     stage.append_config(&services.configure(&stage));
     let (title, text) = ("prod: Outage".to_owned(), "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned());
     notify_all(&stage, &NoticeBody { title, text, event: NoticeEvent::Outage, ..NoticeBody::default() });

@@ -34,7 +34,9 @@ fn incident_names(stage: &CliEnv) -> Vec<String> {
 
 #[test]
 fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_removed() {
-    let (stage, services, inbox) = (CliEnv::with_outage(), FakeServices::start(false), MockReceiver::new(200));
+    let stage = CliEnv::with_outage();
+    let services = FakeServices::start(false);
+    let inbox = MockReceiver::new(200);
     stage.append_config(&services.configure(&stage));
     for kind in ["webhook", "alertmanager"] {
         std::fs::write(stage.path(kind), format!("http://127.0.0.1:{}/{kind}", inbox.port)).unwrap();
@@ -77,7 +79,8 @@ fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_remov
 
 #[test]
 fn incidents_and_received_logs_open_under_the_new_name_and_the_old_name() {
-    let (stage, listen) = (CliEnv::with_outage(), format!("127.0.0.1:{}", reserve_port()));
+    let stage = CliEnv::with_outage();
+    let listen = format!("127.0.0.1:{}", reserve_port());
     stage.append_config(&format!("logs: {{ listen: {listen} }}\n"));
     let receive = |node: &str, text: &str| {
         let line = json!({ "msg": text, "talos-level": "warn", "talos-service": "kubelet" });

@@ -24,8 +24,10 @@ struct FakeNtfy {
 
 impl FakeNtfy {
     fn start() -> (Arc<Mutex<FakeNtfy>>, u16) {
-        let (listener, ntfy) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<FakeNtfy>>::default());
-        let (port, shared) = (listener.local_addr().unwrap().port(), Arc::clone(&ntfy));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let ntfy = Arc::<Mutex<FakeNtfy>>::default();
+        let port = listener.local_addr().unwrap().port();
+        let shared = Arc::clone(&ntfy);
         std::thread::spawn(move || {
             for mut reader in listener.incoming().flatten().map(BufReader::new) {
                 let Ok(Some(sent)) = read_request(&mut reader) else { continue };
@@ -68,7 +70,8 @@ fn acknowledged_by(stage: &CliEnv) -> Value {
 
 #[test]
 fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
-    let (stage, (ntfy, port)) = (CliEnv::with_outage(), FakeNtfy::start());
+    let stage = CliEnv::with_outage();
+    let (ntfy, port) = FakeNtfy::start();
     for topic in ["outages", "seen"] {
         std::fs::write(stage.path(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
     }
@@ -112,7 +115,8 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
 
 #[test]
 fn link_survives_previews_and_a_restart_and_works_once() {
-    let (stage, services) = (CliEnv::with_outage(), FakeServices::start(false));
+    let stage = CliEnv::with_outage();
+    let services = FakeServices::start(false);
     stage.append_config(&format!("names: [ops.example]\n{}", services.configure(&stage)));
     let daemon = stage.start_daemon();
     wait_until("the chat is told", || !services.accepted("slack").is_empty());

@@ -87,7 +87,8 @@ fn validate_telegram(message: &Value) -> Validation {
     ensure(message["parse_mode"] == "HTML", "Bad Request: unsupported parse_mode")?;
     ensure(message["text"].to_string().matches("</").count() <= 100, "it would lose its last tags")?;
     let mut parts = message["text"].as_str().unwrap_or_default().split('<');
-    let (mut rendered, mut open) = (parts.next().unwrap_or_default().to_owned(), Vec::new());
+    let mut rendered = parts.next().unwrap_or_default().to_owned();
+    let mut open = Vec::new();
     for part in parts {
         let (tag, text) = part.split_once('>').ok_or(PARSE_ERROR)?;
         match tag.split(' ').next().unwrap_or_default() {
@@ -126,8 +127,8 @@ pub(super) fn respond(sent: &ReceivedRequest, busy: bool) -> (u16, String, Strin
     let is_bot = sent.headers.get("user-agent").is_some_and(|agent| agent.starts_with("DiscordBot ("));
     let validate =
         |validator: fn(&Value) -> Validation| ensure(is_json, "invalid_payload").and_then(|()| validator(&body));
-    let (plain, retry_header) =
-        (|status, text: &str| (status, String::new(), text.to_owned()), format!("retry-after: {RETRY_AFTER_S}\r\n"));
+    let plain = |status, text: &str| (status, String::new(), text.to_owned());
+    let retry_header = format!("retry-after: {RETRY_AFTER_S}\r\n");
     let json = |status, body: Value| plain(status, &body.to_string());
     match sent.path.replace(SECRET, "SECRET").as_str() {
         "/slack/SECRET" | "/teams/invoke?sig=SECRET" | "/pagerduty/v2/enqueue" if busy => {
@@ -173,7 +174,8 @@ impl FakeServices {
     pub(super) fn start(busy: bool) -> FakeServices {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let services = FakeServices { port: listener.local_addr().unwrap().port(), requests: Arc::default() };
-        let (requests, mut seen_paths) = (Arc::clone(&services.requests), BTreeSet::new());
+        let requests = Arc::clone(&services.requests);
+        let mut seen_paths = BTreeSet::new();
         std::thread::spawn(move || {
             for mut reader in listener.incoming().flatten().map(BufReader::new) {
                 let Ok(Some(sent)) = read_request(&mut reader) else { continue };

@@ -52,7 +52,8 @@ impl TestResult {
 /// One line. The output of a failed test follows it.
 impl fmt::Display for TestResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, seconds) = (&self.name, self.duration.as_secs_f64());
+        let name = &self.name;
+        let seconds = self.duration.as_secs_f64();
         match &self.outcome {
             TestOutcome::Passed => write!(f, "passed  {seconds:>6.1} s  {name}"),
             TestOutcome::Skipped(reason) => write!(f, "skipped {seconds:>6.1} s  {name}: {reason}"),

@@ -51,7 +51,8 @@ pub(crate) struct KubeApiClient {
 
 impl KubeApiClient {
     pub(crate) fn new(layout: &LabLayout, address: SocketAddr) -> Result<Self, KubeApiError> {
-        let (ca, certificate) = (layout.certificate("kubernetes-ca"), layout.certificate("admin"));
+        let ca = layout.certificate("kubernetes-ca");
+        let certificate = layout.certificate("admin");
         let client = LabHttpsClient::new(&ca, &certificate, &layout.key("admin"))?;
         Ok(Self { client, ops_namespace: layout.namespace(LabNamespace::Ops), address })
     }

@@ -412,7 +412,8 @@ fn serve_standalone_proxmox(args: StandaloneProxmoxArgs, json: bool) -> Result<(
 fn standalone_usage(serving: &ProxmoxEndpoints) -> String {
     let hosts: Vec<String> = serving.hosts.iter().map(|(host, address)| format!("{host} https://{address}")).collect();
     let tokens: String = serving.tokens.iter().map(|(name, secret)| format!("  {name}={secret}\n")).collect();
-    let (ca, state) = (serving.ca.display(), serving.inventory.display());
+    let ca = serving.ca.display();
+    let state = serving.inventory.display();
     format!(
         "
 Proxmox VE with modelled guests: no machine is behind them. {hosts}

@@ -199,7 +199,8 @@ impl fmt::Display for LabFault {
 
 /// Injects a fault, and returns once it is in effect.
 pub(crate) fn inject(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
-    let (layout, cgroups) = (lab.layout(), lab.cgroups());
+    let layout = lab.layout();
+    let cgroups = lab.cgroups();
     match fault {
         LabFault::Kill(node, component) => kill_component(component, node, cgroups),
         LabFault::Hang(node, Some(component)) => {
@@ -252,7 +253,8 @@ fn set_hypervisor_fault(
 
 /// Removes a lasting fault; a kill needs no removal.
 pub(crate) fn remove(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
-    let (layout, cgroups) = (lab.layout(), lab.cgroups());
+    let layout = lab.layout();
+    let cgroups = lab.cgroups();
     match fault {
         LabFault::Kill(..) => Ok(()),
         LabFault::LoseVip(node) => remove(LabFault::Hang(node, Some(LabComponent::Vip)), lab),

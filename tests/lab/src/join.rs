@@ -40,7 +40,8 @@ pub enum EtcdJoinError {
 
 /// Deletes a node's etcd data, so that it rejoins at its next boot.
 pub(crate) fn wipe_data(layout: &LabLayout, node: LabNode) -> Result<(), (PathBuf, std::io::Error)> {
-    let (data, marker) = (data_dir(layout, node), marker_path(layout, node));
+    let data = data_dir(layout, node);
+    let marker = marker_path(layout, node);
     match std::fs::remove_dir_all(&data) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err((data, error)),
         _ => {}

@@ -74,7 +74,8 @@ pub(crate) fn wait_until_ready(layout: &LabLayout, log: &dyn Fn(&str)) -> Result
             let tasks: Vec<_> = waiting
                 .into_iter()
                 .map(|(name, address)| {
-                    let (client, ready_tx) = (client.clone(), ready_tx.clone());
+                    let client = client.clone();
+                    let ready_tx = ready_tx.clone();
                     tokio::spawn(async move {
                         while !is_ready(&client, address).await {
                             tokio::time::sleep(POLL_INTERVAL).await;
@@ -163,7 +164,8 @@ pub(crate) fn readyz_statuses(
             let tasks: Vec<_> = addresses
                 .iter()
                 .map(|address| {
-                    let (client, address) = (client.clone(), *address);
+                    let client = client.clone();
+                    let address = *address;
                     tokio::spawn(async move {
                         client.send(address, (Method::GET, "/readyz", Vec::new()), REQUEST_TIMEOUT).await
                     })

@@ -187,8 +187,8 @@ impl ClientPool {
         let mut list_connections = Vec::new();
         for index in 0..WATCH_COUNT {
             list_connections.push(fixture.client.connect_persistent(address).await?);
-            let (mut connection, progress_tx) =
-                (fixture.client.connect_persistent(address).await?, progress_tx.clone());
+            let mut connection = fixture.client.connect_persistent(address).await?;
+            let progress_tx = progress_tx.clone();
             watch_tasks.spawn(async move {
                 let mut line = Vec::new();
                 let on_data = |bytes: &[u8]| {
@@ -236,7 +236,8 @@ impl ClientPool {
         for (number, mut connection) in std::mem::take(&mut self.list_connections).into_iter().enumerate() {
             let expected = fixture.items.clone();
             requests.spawn(async move {
-                let (mut wrong, mut bytes) = (0, 0);
+                let mut wrong = 0;
+                let mut bytes = 0;
                 // Half begin with the one list, half with the other.
                 for index in [number % 2, (number + 1) % 2] {
                     let response = connection.get(LIST_PATHS[index], MAX_LIST_BYTES).await?;

@@ -255,7 +255,8 @@ fn hung_vm_takes_three_seconds_and_peer_reports_lost_host() {
     proxmox.set_fault("hang-qemu", Some(LabNode::Cp2), true);
     let responses =
         proxmox.call_all(&[get("nodes/pve1/qemu/102/status/current"), post_task("nodes/pve1/qemu/102/status/reset")]);
-    let (hung, reset) = (&responses[0], &responses[1]);
+    let hung = &responses[0];
+    let reset = &responses[1];
     assert!(hung["took_ms"].as_u64() > Some(3100), "{hung:#}");
     assert_eq!((&hung["data"]["qmpstatus"], hung["data"].get("running-qemu")), (&json!("running"), None));
     let exit_status = reset["task"]["exitstatus"].as_str().unwrap();
@@ -349,7 +350,8 @@ fn go_proxmox_reads_everything_and_changes_a_machine() {
 fn exporter_exports_expected_metrics() {
     let proxmox = StandaloneProxmox::start("exports", &[]);
     proxmox.set_fault("lock-vm=snapshot", Some(LabNode::Cp2), true);
-    let (config, socket) = (proxmox.dir.join("pve.json"), proxmox.dir.join("socket"));
+    let config = proxmox.dir.join("pve.json");
+    let socket = proxmox.dir.join("socket");
     let (user, token) = ROOT_TOKEN.split_once('!').unwrap();
     // JSON is YAML.
     let module = json!({ "default": { "user": user, "token_name": token, "verify_ssl": proxmox.info["ca"],

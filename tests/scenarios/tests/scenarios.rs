@@ -83,7 +83,8 @@ fn scenario_files() -> Result<Vec<PathBuf>, String> {
 
 /// Shows the lines around the first difference: `-` expected, `+` actual.
 fn difference(expected: &str, actual: &str) -> String {
-    let (expected, actual): (Vec<_>, Vec<_>) = (expected.lines().collect(), actual.lines().collect());
+    let expected: Vec<_> = expected.lines().collect();
+    let actual: Vec<_> = actual.lines().collect();
     let common_prefix = expected.iter().zip(&actual).take_while(|(a, b)| a == b).count();
     let tail = expected.iter().rev().zip(actual.iter().rev()).take_while(|(a, b)| a == b).count();
     let tail = tail.min(expected.len() - common_prefix).min(actual.len() - common_prefix);

@@ -98,7 +98,8 @@ fn read_key_pair(
         }
         _ => None,
     };
-    let (certificate, key) = (read_field(certificate), read_field("key"));
+    let certificate = read_field(certificate);
+    let key = read_field("key");
     if certificate.is_none() || key.is_none() {
         let text = format!(
             "{} has no certificate with its key: only a control plane's configuration has both",

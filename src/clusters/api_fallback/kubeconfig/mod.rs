@@ -115,7 +115,8 @@ impl KubeconfigWriter {
         let health = SubsystemHealthReporter::new(SubsystemKind::Kubeconfig, &self.cluster);
         loop {
             target = Some(self.choose_target(&routes.borrow_and_update(), target));
-            let (writer, current) = (self.clone(), target.clone().unwrap_or(KubeconfigTarget::AsConfigured));
+            let writer = self.clone();
+            let current = target.clone().unwrap_or(KubeconfigTarget::AsConfigured);
             let result = tokio::task::spawn_blocking(move || writer.write(&current)).await;
             let delay = match result {
                 Ok(Ok(())) => {
@@ -176,8 +177,8 @@ impl KubeconfigWriter {
         if known_addresses.any(|known| Some(known.ip()) == address) {
             return Ok((source, None));
         }
-        let (cluster_cas, source_cas) =
-            (bare().map(|bare| bare.ca_public_keys()).unwrap_or_default(), source.ca_public_keys());
+        let cluster_cas = bare().map(|bare| bare.ca_public_keys()).unwrap_or_default();
+        let source_cas = source.ca_public_keys();
         if cluster_cas.is_empty() || cluster_cas.iter().any(|key| source_cas.contains(key)) {
             return Ok((source, None));
         }

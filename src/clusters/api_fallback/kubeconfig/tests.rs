@@ -154,8 +154,8 @@ fn keeps_configured_server_while_vip_is_healthy() {
 fn points_to_api_fallback_for_any_route() {
     let mut fixture = KubeconfigFixture::new();
     fixture.cluster.api_fallback.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
-    let (via_vip, direct) =
-        (fixture.write(&route(false, &["cp2"])).unwrap(), fixture.write(&route(true, &["cp1"])).unwrap());
+    let via_vip = fixture.write(&route(false, &["cp2"])).unwrap();
+    let direct = fixture.write(&route(true, &["cp1"])).unwrap();
     assert_eq!(via_vip, direct);
     assert!(via_vip.contains("server: \"https://127.0.0.1:16443\"\n    tls-server-name: \"192.0.2.100\""), "{via_vip}");
     fixture.kubeconfig().server_name = Some("prod.example".to_owned());

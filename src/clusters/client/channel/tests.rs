@@ -187,7 +187,8 @@ async fn redials_closed_cached_connection() {
     let config = PemCredentialLoader::new(&fixture.ca.write_credential(fixture.dir.path())).client_config().unwrap();
     let connection = CachedConnection::new(server.address);
     connection.connect(Arc::clone(&config), AwakeInstant::now() + DEADLINE).await.unwrap();
-    let (address, deadline) = (server.address, AwakeInstant::now() + Duration::from_secs(10));
+    let address = server.address;
+    let deadline = AwakeInstant::now() + Duration::from_secs(10);
     drop(server);
     // The port closes slightly later, and resets any client that connected in the meantime.
     while !TcpStream::connect(address).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
@@ -202,7 +203,8 @@ async fn redials_closed_cached_connection() {
 async fn callers_share_one_dial_that_outlives_their_deadlines() {
     let fixture = ChannelFixture::new();
     let dials = Arc::new(std::sync::atomic::AtomicUsize::new(0));
-    let (counter, acceptor) = (Arc::clone(&dials), fixture.acceptor());
+    let counter = Arc::clone(&dials);
+    let acceptor = fixture.acceptor();
     let server = LoopbackServer::tcp(move |stream| {
         counter.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         let acceptor = acceptor.clone();

@@ -33,11 +33,14 @@ struct CapiFixture {
 impl CapiFixture {
     /// The server closes each connection after its second response, without notice.
     async fn new(respond: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> CapiFixture {
-        let (ca, dir, respond) = (TestCa::new(), tempfile::tempdir().unwrap(), Arc::new(respond));
+        let ca = TestCa::new();
+        let dir = tempfile::tempdir().unwrap();
+        let respond = Arc::new(respond);
         let paths = Arc::<std::sync::Mutex<Vec<String>>>::default();
         let log = Arc::clone(&paths);
         let server = testing::LoopbackServer::tls(tls_acceptor(&ca.issue(LOOPBACK, 2100)), move |mut stream| {
-            let (respond, log) = (Arc::clone(&respond), Arc::clone(&log));
+            let respond = Arc::clone(&respond);
+            let log = Arc::clone(&log);
             async move {
                 for _ in 0..2 {
                     let mut head = Vec::new();
@@ -103,8 +106,8 @@ async fn parses_every_machine_status_in_both_versions() {
     let none = ClusterApiState::default;
     let paused = |scope: &str| ClusterApiState { paused: Some(scope.to_owned()), ..none() };
     let replaced = |reason| ClusterApiState { replacement: Some(reason), ..none() };
-    let (remediated, unlisted) =
-        (|| ClusterApiState { remediating: true, ..none() }, || ClusterApiState { unlisted: true, ..none() });
+    let remediated = || ClusterApiState { remediating: true, ..none() };
+    let unlisted = || ClusterApiState { unlisted: true, ..none() };
     for version in API_VERSIONS {
         let fixture = CapiFixture::serving(version, "cluster").await;
         for (node, expected) in [

@@ -29,10 +29,12 @@ impl EndpointFixture {
     async fn serve(&self, backends: usize, published_port: u16, split_brain: bool) -> LoopbackServer {
         let certificates =
             (0..backends).map(|_| tls_acceptor(&self.ca.issue_for_names(&["127.0.0.1", "localhost"], None)));
-        let (acceptors, connections) = (Vec::from_iter(certificates), Arc::clone(&self.connections));
+        let acceptors = Vec::from_iter(certificates);
+        let connections = Arc::clone(&self.connections);
         LoopbackServer::tcp(move |stream| {
             let number = connections.fetch_add(1, Ordering::SeqCst);
-            let (acceptor, connections) = (acceptors[number % backends].clone(), Arc::clone(&connections));
+            let acceptor = acceptors[number % backends].clone();
+            let connections = Arc::clone(&connections);
             tokio::spawn(async move {
                 let mut stream = BufReader::new(acceptor.accept(stream).await.ok()?);
                 let mut request = String::new();
@@ -101,7 +103,8 @@ async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
 
 #[tokio::test]
 async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detection() {
-    let (fixture, port) = (EndpointFixture::new(), defib_harness::reserve_port());
+    let fixture = EndpointFixture::new();
+    let port = defib_harness::reserve_port();
     for (provider, apiserver_port, path) in [
         ("", 6_443, ProbePath::LoadBalancer(port)),
         ("", port, ProbePath::Vip),
@@ -119,7 +122,8 @@ async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detec
 
 #[tokio::test]
 async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publishes() {
-    let (fixture, dead_port) = (EndpointFixture::new(), defib_harness::reserve_port());
+    let fixture = EndpointFixture::new();
+    let dead_port = defib_harness::reserve_port();
     let apiserver = fixture.serve(1, dead_port, false).await;
     let mut cluster = EndpointFixture::cluster("arm: []", apiserver.address.port());
     cluster.nodes[0].address = apiserver.address.ip();

@@ -137,7 +137,8 @@ mod tests {
     #[test]
     fn first_poll_compares_timestamps_and_later_polls_revisions() {
         // Late enough that earlier instants exist.
-        let (mut tracker, start) = (LeaderLeaseTracker::default(), Instant::now() + Duration::from_secs(3_600));
+        let mut tracker = LeaderLeaseTracker::default();
+        let start = Instant::now() + Duration::from_secs(3_600);
         let mut poll = |after_s: u64, leases: &[(&str, i64, Option<i64>)]| {
             ages(&tracker.observe(&make_leases(leases), start + Duration::from_secs(after_s)))
         };

@@ -68,7 +68,8 @@ impl EtcdMemberClient {
     /// [`ProbeError`]; nothing of this poll is then recorded.
     pub async fn node_leases(&self, timeout: Duration) -> Result<NodeLeases, ProbeError> {
         let start = Instant::now();
-        let (mut listed, mut start_key) = (Vec::new(), PREFIX.as_bytes().to_vec());
+        let mut listed = Vec::new();
+        let mut start_key = PREFIX.as_bytes().to_vec();
         while listed.len() < NODES_MAX {
             let (page, more) = self.fetch_page(&start_key, timeout.saturating_sub(start.elapsed())).await?;
             // A server that answers with other keys than requested would keep this loop running for ever.
@@ -117,7 +118,9 @@ mod tests {
 
     /// Polls every 10 s until `until_s`; `is_renewed` returns whether a lease is renewed at that second.
     fn simulate_polls(nodes: i64, until_s: u64, is_renewed: impl Fn(i64, u64) -> bool) -> NodeLeases {
-        let (start, mut leases, mut summary) = (Instant::now(), NodeLeaseTracker::default(), NodeLeases::default());
+        let start = Instant::now();
+        let mut leases = NodeLeaseTracker::default();
+        let mut summary = NodeLeases::default();
         let mut revisions: BTreeMap<String, i64> = (0..nodes).map(|node| (format!("w{node}"), node)).collect();
         for at_s in (0..=until_s).step_by(10) {
             for (node, revision) in (0..nodes).zip(revisions.values_mut()) {

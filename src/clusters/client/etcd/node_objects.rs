@@ -96,7 +96,8 @@ impl EtcdMemberClient {
     }
 
     async fn node_object(&self, node: &str, timeout: Duration) -> Result<Option<Vec<u8>>, ProbeError> {
-        let (key, start) = (format!("{PREFIX}{node}"), Instant::now());
+        let key = format!("{PREFIX}{node}");
+        let start = Instant::now();
         let response = self.call(timeout, |client| {
             let key = key.clone();
             async move {

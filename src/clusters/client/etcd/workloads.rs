@@ -86,7 +86,8 @@ impl WorkloadTracker {
         let WorkloadTrackerState { member_index, kinds } = &mut *self.state.lock().await;
         let no_member = || ProbeError::Unknown(UnknownCause::LocalError("the cluster has no node".to_owned()));
         let member = self.members.get(*member_index).ok_or_else(no_member)?;
-        let (mut new, mut failure) = (Vec::new(), None);
+        let mut new = Vec::new();
+        let mut failure = None;
         for (kind, kind_state) in KINDS.into_iter().zip(&mut *kinds) {
             match member.created_objects(kind, kind_state, now, deadline).await {
                 Ok(found) => new.extend(found),
@@ -120,7 +121,8 @@ impl EtcdMemberClient {
         now: Instant,
         deadline: Instant,
     ) -> Result<Vec<(String, Instant)>, ProbeError> {
-        let (prefix, end) = (format!("{base}/"), format!("{base}0"));
+        let prefix = format!("{base}/");
+        let end = format!("{base}0");
         let range = GetOptions::new().with_range(end);
         let counted = self.get_range(prefix.as_bytes(), range.clone().with_count_only(), deadline).await?;
         let checkpoint = RevisionCheckpoint { revision: counted.revision, at: now };
@@ -144,7 +146,8 @@ impl EtcdMemberClient {
             return Ok(Vec::new());
         }
         let page = range.with_keys_only().with_limit(PAGE_SIZE).with_revision(checkpoint.revision);
-        let (mut new, mut start_key) = (Vec::new(), prefix.clone().into_bytes());
+        let mut new = Vec::new();
+        let mut start_key = prefix.clone().into_bytes();
         for _ in 0..MAX_KEYS / PAGE_SIZE {
             let KeyRangePage { keys, more, .. } = self.get_range(&start_key, page.clone(), deadline).await?;
             for (key, created) in keys.iter().filter(|(_, created)| *created > before.listed.revision) {

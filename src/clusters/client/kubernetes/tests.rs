@@ -341,7 +341,8 @@ async fn unreadable_credential_is_local_error_until_fixed() {
     let fixture = TlsFixture::new();
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let client = fixture.client(address);
-    let (key, moved_key) = (fixture.directory.path().join("key.pem"), fixture.directory.path().join("away.pem"));
+    let key = fixture.directory.path().join("key.pem");
+    let moved_key = fixture.directory.path().join("away.pem");
     std::fs::rename(&key, &moved_key).unwrap();
     let response = client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await;
     assert!(
@@ -646,7 +647,8 @@ async fn retries_closed_cached_connection_but_reports_timeout() {
 
 #[tokio::test]
 async fn cached_connection_does_not_hide_expired_certificate() {
-    let (fixture, mut params) = (TlsFixture::new(), loopback_params());
+    let fixture = TlsFixture::new();
+    let mut params = loopback_params();
     params.not_after = (std::time::SystemTime::now() + Duration::from_secs(4)).into();
     let (address, _) =
         serve_tls(fixture.acceptor(params, None), async |stream| respond_to_all(stream, OK_RESPONSE).await).await;

@@ -55,11 +55,9 @@ pub fn read_summary(file: &Path, context: Option<&str>) -> Result<TalosconfigSum
 pub(crate) fn load_credential(file: &Path, context: Option<&str>) -> Result<ContextCredential, CredentialError> {
     read_context(file, context, |walk, name, context_node, _| {
         require_certificate(walk, name, context_node)?;
-        let (ca, certificate, key) = (
-            decode_pem(walk, context_node, "ca"),
-            decode_pem(walk, context_node, "crt"),
-            decode_pem(walk, context_node, "key"),
-        );
+        let ca = decode_pem(walk, context_node, "ca");
+        let certificate = decode_pem(walk, context_node, "crt");
+        let key = decode_pem(walk, context_node, "key");
         Some((PemCredentialLoader::from_pem(file, ca?, certificate?, key?), endpoints(context_node)))
     })
 }
@@ -296,8 +294,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for (text, sentence) in cases {
             let file = write_file(directory.path(), "talosconfig", text);
-            let (summary_error, load_error) =
-                (read_summary(&file, None).unwrap_err().to_string(), try_load(text, None).unwrap_err());
+            let summary_error = read_summary(&file, None).unwrap_err().to_string();
+            let load_error = try_load(text, None).unwrap_err();
             assert!(
                 summary_error.contains(sentence) && load_error.contains(sentence),
                 "{text:?}: {summary_error} | {load_error}"

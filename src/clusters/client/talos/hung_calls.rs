@@ -196,7 +196,8 @@ mod tests {
 
     #[tokio::test]
     async fn rejection_counts_as_response_but_broken_connection_does_not() {
-        let (guard, call) = (HungCallGuard::default(), HangProneCall::ContainerLog);
+        let guard = HungCallGuard::default();
+        let call = HangProneCall::ContainerLog;
         assert!(gets_response(&guard, call, Err(Status::permission_denied("not authorized"))).await);
         assert!(gets_response(&guard, call, Err(Status::unknown("stat /mnt: stale file handle"))).await);
         assert!(gets_response(&guard, call, Err(Status::unavailable("error reading from server: EOF"))).await);

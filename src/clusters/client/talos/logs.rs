@@ -45,7 +45,8 @@ impl TalosClient {
         tail_lines: u16,
         timeout: Duration,
     ) -> Result<String, ProbeError> {
-        let (id, driver) = (talos_container_id(container), wire::ContainerDriver::Cri.into());
+        let id = talos_container_id(container);
+        let driver = wire::ContainerDriver::Cri.into();
         let request = &wire::LogsRequest {
             namespace: CRI_NAMESPACE.to_owned(),
             id,
@@ -88,7 +89,8 @@ impl TalosClient {
 
 /// Builds a request for the last lines of a service's log, which Talos keeps in memory.
 pub(super) fn service_log_request(service: &str, tail_lines: u16) -> wire::LogsRequest {
-    let (id, driver) = (service.to_owned(), wire::ContainerDriver::Containerd.into());
+    let id = service.to_owned();
+    let driver = wire::ContainerDriver::Containerd.into();
     wire::LogsRequest { namespace: "system".to_owned(), id, driver, follow: false, tail_lines: tail_lines.into() }
 }
 
@@ -107,7 +109,8 @@ async fn fold_chunks<T: Default>(
     bytes_max: usize,
     on_chunk: impl Fn(&mut T, &[u8]),
 ) -> Result<Result<T, ProbeError>, Status> {
-    let (mut state, mut total_bytes) = (T::default(), 0);
+    let mut state = T::default();
+    let mut total_bytes = 0;
     while let Some(chunk) = stream.message().await? {
         let chunk = match single_message(vec![chunk], |chunk| chunk.metadata.as_ref()) {
             Ok(chunk) => chunk.bytes,

@@ -69,8 +69,8 @@ impl TalosClient {
     pub async fn machine_metrics(&self, time_limit: Duration) -> Result<TalosMachine, ProbeError> {
         let optional_limit = time_limit * 2 / 3;
         let query = |transport: TalosTransport| async move {
-            let (mut memory_client, mut stat_client) =
-                (machine_client(transport.clone()), machine_client(transport.clone()));
+            let mut memory_client = machine_client(transport.clone());
+            let mut stat_client = machine_client(transport.clone());
             let load = async {
                 machine_client(transport.clone()).load_avg(wire::Empty {}).await.map(tonic::Response::into_inner)
             };
@@ -86,7 +86,8 @@ impl TalosClient {
                     self.slow_metrics.bootstrap.get_or_fetch(SLOW_METRICS_TTL, read_watch_bootstrap(transport.clone()))
                 ),
             );
-            let (disks, bootstrap) = (optional_response(disks)?, optional_response(bootstrap)?.unwrap_or_default());
+            let disks = optional_response(disks)?;
+            let bootstrap = optional_response(bootstrap)?.unwrap_or_default();
             Ok((memory?.into_inner(), stat?.into_inner(), load?, disks, filesystems, bootstrap))
         };
         let (memory, stat, load, disks, filesystems, bootstrap) = self.query_transport(time_limit, query).await?;

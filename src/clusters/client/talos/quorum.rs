@@ -17,7 +17,8 @@ impl TalosClient {
     pub async fn check_etcd_quorum(&self, timeout: Duration) -> Result<(), ProbeError> {
         let (list, status) = self
             .query(timeout, |machine| async move {
-                let (mut list_client, mut status_client) = (machine.clone(), machine);
+                let mut list_client = machine.clone();
+                let mut status_client = machine;
                 let request = wire::EtcdMemberListRequest { query_local: true };
                 let (list, status) =
                     tokio::try_join!(list_client.etcd_member_list(request), status_client.etcd_status(wire::Empty {}))?;

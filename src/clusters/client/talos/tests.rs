@@ -224,7 +224,8 @@ fn decodes_machine_metrics() {
 
     let mount = [len_field(1, b"/dev/sda6"), number(2, 100), number(3, 7), len_field(4, b"/var")].concat();
     let reply: wire::MountsResponse = decode(&len_field(1, &[len_field(1, b""), len_field(2, &mount)].concat()));
-    let (filesystem, mounted_on) = ("/dev/sda6".to_owned(), "/var".to_owned());
+    let filesystem = "/dev/sda6".to_owned();
+    let mounted_on = "/var".to_owned();
     assert_eq!(reply.messages[0].stats, [wire::MountStat { filesystem, size: 100, available: 7, mounted_on }]);
 }
 
@@ -328,7 +329,8 @@ fn only_a_health_check_since_the_last_start_counts() {
         let events = Some(wire::ServiceEvents { events: history.iter().map(event).collect() });
         parse_service(wire::ServiceInfo { events, ..wire::ServiceInfo::default() }).was_healthy
     };
-    let (started, passed) = (("Running", "Started task etcd"), ("Running", "Health check successful"));
+    let started = ("Running", "Started task etcd");
+    let passed = ("Running", "Health check successful");
     let failed = ("Running", "Health check failed: context deadline exceeded");
     assert!(was_healthy_after(&[started, passed, failed]));
     assert!(!was_healthy_after(&[started, passed, ("Waiting", "Error running Containerd(etcd)"), started, failed]));

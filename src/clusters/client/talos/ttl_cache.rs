@@ -51,7 +51,8 @@ mod tests {
 
     #[tokio::test]
     async fn caches_value_until_expired_or_cleared_but_not_errors() {
-        let (cache, hour) = (TtlCache::default(), Duration::from_secs(3_600));
+        let cache = TtlCache::default();
+        let hour = Duration::from_secs(3_600);
         let get_or = |ttl, value: Result<u8, ()>| cache.get_or_fetch(ttl, ready(value));
         assert_eq!(get_or(hour, Err(())).await, Err(()));
         assert_eq!(get_or(hour, Ok(1)).await, Ok(1));

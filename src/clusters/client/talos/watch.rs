@@ -114,7 +114,8 @@ async fn follow_lines(
     mut chunks: Streaming<wire::Data>,
     mut on_event: impl FnMut(WatchEvent<'_>),
 ) -> Result<(), Status> {
-    let (mut limiter, mut partial_line) = (FloodLimiter::starting_at(Instant::now()), Vec::new());
+    let mut limiter = FloodLimiter::starting_at(Instant::now());
+    let mut partial_line = Vec::new();
     while let Some(chunk) = chunks.message().await? {
         limiter.record(chunk.bytes.len(), Instant::now())?;
         if chunk.metadata.is_some_and(|metadata| !metadata.error.is_empty()) {
@@ -168,7 +169,8 @@ mod tests {
     fn reassembles_and_truncates_lines_for_any_chunk_size() {
         let log = format!("one\n{}\nthree\nnot ended", "x".repeat(LINE_BYTES_MAX * 3));
         for size in [1, 5, 1_024, log.len()] {
-            let (mut partial_line, mut lines) = (Vec::new(), Vec::new());
+            let mut partial_line = Vec::new();
+            let mut lines = Vec::new();
             log.as_bytes()
                 .chunks(size)
                 .for_each(|chunk| split_lines(&mut partial_line, chunk, |line| lines.push(line.to_owned())));

@@ -34,7 +34,8 @@ impl TalosClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn node_status_version(&self, node: &str, timeout: Duration) -> Result<Option<u64>, ProbeError> {
-        let (namespace, r#type) = ("k8s".to_owned(), "NodeStatuses.kubernetes.talos.dev".to_owned());
+        let namespace = "k8s".to_owned();
+        let r#type = "NodeStatuses.kubernetes.talos.dev".to_owned();
         let request = &GetRequest { namespace, r#type, id: node.to_owned() };
         let response = self.query_transport(timeout, |transport| async move {
             StateClient::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX).get(request.clone()).await

@@ -56,7 +56,8 @@ impl PemSource {
 
     /// Returns the certificates in the text. There is at least one, and all of them can be parsed.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsCredentialError> {
-        let (mut certificate_blocks, mut other_blocks) = (Vec::new(), Vec::new());
+        let mut certificate_blocks = Vec::new();
+        let mut other_blocks = Vec::new();
         for block in self.blocks()? {
             if block.label.ends_with("CERTIFICATE") { certificate_blocks.push(block) } else { other_blocks.push(block) }
         }

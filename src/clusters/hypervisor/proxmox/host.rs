@@ -66,7 +66,8 @@ impl ProxmoxVmHandle {
     ) -> Result<HypervisorHost, ProbeError> {
         let now = AwakeInstant::now();
         // Reserve the last quarter of the time for dialling the host's own address.
-        let (dial_deadline, deadline) = (deadline, now + deadline.saturating_duration_since(now) * 3 / 4);
+        let dial_deadline = deadline;
+        let deadline = now + deadline.saturating_duration_since(now) * 3 / 4;
         let round = self
             .driver
             .current_round(bypass_cache, deadline)
@@ -224,7 +225,8 @@ fn vm_permissions(permissions: Option<&TokenPermissions>, id: u64) -> VmPermissi
         }
         None | Some((_, Some(Err(_)))) => VmPermissions::Full,
         Some((_, Some(Ok(act)))) => {
-            let (needed, path) = ("VM.PowerMgmt", format!("/vms/{id}"));
+            let needed = "VM.PowerMgmt";
+            let path = format!("/vms/{id}");
             match (act.has_privilege(needed, &path), act.has_privilege("VM.Config.CPU", &path)) {
                 (true, true) => VmPermissions::Full,
                 (true, false) => VmPermissions::PowerOnly,

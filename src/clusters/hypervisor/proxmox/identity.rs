@@ -41,7 +41,9 @@ pub(super) type VmIdentities = BTreeMap<u64, VmIdentity>;
 
 impl VmIdentity {
     fn from_config(config: &ProxmoxVmConfig, own_vm: &LocalMachineIdentity) -> VmIdentity {
-        let (uuid, cpu_units, runs_defib) = (config.uuid.clone(), config.cpu_units, own_vm.matches_config(config));
+        let uuid = config.uuid.clone();
+        let cpu_units = config.cpu_units;
+        let runs_defib = own_vm.matches_config(config);
         VmIdentity { read_at: AwakeInstant::now(), uuid, cpu_units, runs_defib }
     }
 }
@@ -71,7 +73,8 @@ impl ProxmoxDriver {
             if identities.contains_key(&guest.id) && refresh_id != Some(guest.id) {
                 continue;
             }
-            let (host, id) = (guest.host.as_str(), guest.id);
+            let host = guest.host.as_str();
+            let id = guest.id;
             let config = match guest.kind {
                 ProxmoxGuestKind::Vm => self.client.vm_config(VmRef { host, id }, deadline).await,
                 ProxmoxGuestKind::Container => self.client.container_config(host, id, deadline).await,
@@ -143,8 +146,8 @@ impl ProxmoxVmHandle {
             .filter(|(_, identity)| identity.uuid.as_deref() == Some(uuid))
             .map(|(id, _)| *id)
             .collect();
-        let (node, unread) =
-            (&self.node.name, round.vms().filter(|machine| !identities.contains_key(&machine.id)).count());
+        let node = &self.node.name;
+        let unread = round.vms().filter(|machine| !identities.contains_key(&machine.id)).count();
         match found.as_slice() {
             [_, _, ..] => {
                 let found: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -211,7 +214,8 @@ impl ProxmoxVmHandle {
     async fn uuid_from_etcd(&self, timeout: Duration) -> Option<String> {
         let mut queries = JoinSet::new();
         for member in &self.node.members {
-            let (member, node) = (Arc::clone(member), self.node.name.clone());
+            let member = Arc::clone(member);
+            let node = self.node.name.clone();
             queries.spawn(async move { member.system_uuid(&node, timeout).await });
         }
         while let Some(result) = queries.join_next().await {

@@ -77,7 +77,8 @@ impl VmCommandTarget<'_> {
 
     /// Resets only a running VM, because a paused one would stay paused afterwards.
     async fn reset(&self) -> Result<String, StepOutcome> {
-        let (id, before) = (self.vm.id, self.status().await?);
+        let id = self.vm.id;
+        let before = self.status().await?;
         if before.state != RUNNING || before.qemu_responds != Some(true) {
             let state = if before.state == RUNNING { "hangs in its QEMU" } else { before.state.as_str() };
             return Err(StepOutcome::Failed(format!("nothing was sent: VM {id} does not simply run ({state})")));
@@ -94,7 +95,8 @@ impl VmCommandTarget<'_> {
     /// Raises the VM's CPU weight. The result includes the old value and the command that restores it.
     async fn prioritise(&self) -> Result<String, StepOutcome> {
         let config = self.client.vm_config(self.vm, awake_time::AwakeInstant::now() + self.timeout).await;
-        let (id, config) = (self.vm.id, self.require_present(config)?);
+        let id = self.vm.id;
+        let config = self.require_present(config)?;
         if config.cpu_units.is_some_and(|units| units >= PRIORITY_CPU_UNITS) {
             return Err(StepOutcome::Failed(format!(
                 "nothing was sent: VM {id} has cpuunits {PRIORITY_CPU_UNITS} or more"
@@ -142,7 +144,8 @@ mod tests {
                 _ => ok_response(&format!(r#"{{"upid":"{UPID}","status":"stopped","exitstatus":"OK"}}"#)),
             })
         };
-        let (pve, location) = (ProxmoxStub::new(respond).await, VmLocation { host: "pve1".to_owned(), id: 101 });
+        let pve = ProxmoxStub::new(respond).await;
+        let location = VmLocation { host: "pve1".to_owned(), id: 101 };
         let outcome = run(&pve.client(), (VmOperation::Reset, &location), Instant::now() + TIMEOUT, TIMEOUT).await;
         let expected = "reset; it stands still (prelaunch) until somebody resumes it: `qm resume 101`";
         assert_eq!(outcome, StepOutcome::Done(expected.to_owned()));

@@ -58,7 +58,8 @@ fn read_lowercase(path: &Path) -> Option<String> {
 pub(super) fn locate_defib(round: &ProxmoxRound, host: &str, identities: &VmIdentities) -> Option<DefibLocation> {
     let is_own = |guest: &&ProxmoxGuest| identities.get(&guest.id).is_some_and(|identity| identity.runs_defib);
     if let Some(guest) = round.running_guests(host).find(is_own) {
-        let (id, name) = (guest.id, guest.name.clone().unwrap_or_default());
+        let id = guest.id;
+        let name = guest.name.clone().unwrap_or_default();
         return Some(match guest.kind {
             ProxmoxGuestKind::Vm => DefibLocation::Vm { id, name },
             ProxmoxGuestKind::Container => DefibLocation::Container { id, name },

@@ -167,7 +167,8 @@ async fn ambiguous_vm_identity_is_unknown() {
 
 #[tokio::test]
 async fn vm_is_unlisted_only_if_token_sees_every_vm() {
-    let (sees_all, sees_one) = (json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}}), json!({"/vms/102": {"VM.Audit": 1}}));
+    let sees_all = json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}});
+    let sees_one = json!({"/vms/102": {"VM.Audit": 1}});
     for (permissions, state) in [(sees_all, Some(VmState::Unlisted)), (sees_one, None)] {
         let members = sample("9/cluster_status.json")["data"].clone();
         let others = sample_resources(&json!({})).as_array().unwrap()[1..].into();
@@ -322,7 +323,8 @@ async fn detects_own_guest_or_host() {
         uuid: uuid.map(str::to_owned),
         macs: vec![mac.to_owned()],
     };
-    let (other_mac, vm) = ("02:00:00:00:09:09", DefibLocation::Vm { id: 101, name: "cp1".to_owned() });
+    let other_mac = "02:00:00:00:09:09";
+    let vm = DefibLocation::Vm { id: 101, name: "cp1".to_owned() };
     let in_container = DefibLocation::Container { id: 301, name: "tools.example".to_owned() };
     for (local, address, expected) in [
         (identity("x", None, "02:00:00:00:01:01"), "192.0.2.11", Some(vm.clone())),
@@ -372,7 +374,8 @@ fn task(kind: &str, started_s: i64, exit_status: Option<&str>, guest: &str) -> P
 fn stop_cause_depends_on_tasks_not_on_user() {
     let vm_tasks = |kind: &str, started_s, exit_status| vec![task(kind, started_s, exit_status, "101")];
     let host_tasks = |kind: &str, started_s, exit_status| vec![task(kind, started_s, exit_status, "")];
-    let (operator, ok) = (VmStopInitiator::User("root@pam".to_owned()), Some("OK"));
+    let operator = VmStopInitiator::User("root@pam".to_owned());
+    let ok = Some("OK");
     let host_reboot = [host_tasks("startall", 1_300, ok), host_tasks("stopall", 990, ok)].concat();
     let cases = [
         (vm_tasks("qmshutdown", 1_000, ok), vec![], None, operator.clone()),

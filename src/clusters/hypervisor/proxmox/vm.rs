@@ -147,7 +147,8 @@ impl ProxmoxVmHandle {
 
     /// Returns `None` if the VM is not on this host.
     async fn fetch_detail(&self, id: u64, host: &str, deadline: AwakeInstant) -> Result<Option<VmDetail>, ProbeError> {
-        let (client, vm) = (&self.driver.client, VmRef { host, id });
+        let client = &self.driver.client;
+        let vm = VmRef { host, id };
         let (status, config, vm_tasks, host_tasks) = tokio::join!(
             client.vm(vm, deadline),
             client.vm_config(vm, deadline),

@@ -20,7 +20,8 @@ impl ProxmoxDriver {
     ) -> Option<WorkerVm> {
         let round = self.current_round(false, deadline).await.ok()?;
         let guest = self.find_worker_guest(&round, name, uuid, deadline).await?;
-        let (id, host) = (guest.id, guest.host.as_str());
+        let id = guest.id;
+        let host = guest.host.as_str();
         let mut vm = WorkerVm { id, host: host.to_owned(), state: parse_vm_state(&guest.state), ..WorkerVm::default() };
         if bypass_cache && vm.state.is_off() {
             // Without this privilege the task list is empty, as if nobody had stopped the VM.

@@ -54,7 +54,8 @@ fn parse_version(body: &str) -> Result<String, ProbeError> {
 
 async fn check_health(client: &ApiServerClient, deadlines: ProbeDeadlines) -> Result<ApiserverStatus, ProbeError> {
     let started = AwakeInstant::now();
-    let (first_response_by, until) = (started + deadlines.first_response, started + deadlines.total);
+    let first_response_by = started + deadlines.first_response;
+    let until = started + deadlines.total;
     let ready = client.get(READYZ_PATH, until);
     tokio::pin!(ready);
     let mut second_connection = None;

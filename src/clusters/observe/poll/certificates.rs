@@ -38,7 +38,8 @@ pub async fn poll(servers: &NodeTlsPorts, _: ProbeKind, deadline: Duration) -> P
         fetch(TlsServer::EtcdPeers, ETCD_PEER_PORT),
         talos,
     );
-    let (mut certificates, mut first_error) = (Vec::new(), None);
+    let mut certificates = Vec::new();
+    let mut first_error = None;
     for result in [apiserver, etcd, peers, talos] {
         match result {
             Ok(certificate) => certificates.extend(certificate),
@@ -65,7 +66,8 @@ async fn fetch_certificate(
 fn summarize_chain(server: TlsServer, chain: &[Vec<u8>]) -> Option<ServerCertificate> {
     let common_name = chain.first().and_then(|leaf| certificate::common_name(leaf)).map(|name| sanitize_detail(&name));
     let (from, until) = chain.iter().filter_map(|der| certificate::validity(der)).min_by_key(|(_, until)| *until)?;
-    let (not_after, lifetime) = (certificate::to_unix_ms(until)?, until.duration_since(from).ok());
+    let not_after = certificate::to_unix_ms(until)?;
+    let lifetime = until.duration_since(from).ok();
     Some(ServerCertificate { server, names: common_name.unwrap_or_default(), not_after, lifetime })
 }
 

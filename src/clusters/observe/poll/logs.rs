@@ -65,7 +65,8 @@ pub async fn poll(received: &Arc<ReceivedLogs>, _: ProbeKind, deadline: Duration
     let log_dir = received.log_dir.as_ref().display();
     let disk_timeout = || unknown(format!("{log_dir}: the disk does not answer"));
     let Ok(mut readers) = Arc::clone(&received.readers).try_lock_owned() else { return disk_timeout() };
-    let (task_logs, now) = (Arc::clone(received), Clock::start().now().wall);
+    let task_logs = Arc::clone(received);
+    let now = Clock::start().now().wall;
     let task = tokio::task::spawn_blocking(move || task_logs.read_facts(&mut readers, now));
     match awake_time::timeout(deadline, task).await {
         Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Healthy(ProbeData::Logs(logs)),
@@ -105,7 +106,8 @@ impl KernelLogFollower {
         self.kills.expire(earliest_ms);
         self.disks.expire(earliest_ms);
         self.stalls.expire(earliest_ms);
-        let (disk_errors, stalls) = (self.disks.clone().finish(now.0), self.stalls.clone().finish(now.0));
+        let disk_errors = self.disks.clone().finish(now.0);
+        let stalls = self.stalls.clone().finish(now.0);
         Ok(KernelLog { disk_errors, stalls, ..self.kills.clone().finish(&[], now.0) })
     }
 

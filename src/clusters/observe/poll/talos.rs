@@ -86,7 +86,8 @@ async fn fetch_facts(client: &TalosClient, kind: ProbeKind, deadline: Duration) 
             let remaining = until.saturating_duration_since(AwakeInstant::now());
             let pods = if kills.has_cgroup_victims() { client.containers(remaining).await? } else { Vec::new() };
             let sent_unix_ms = i64::try_from(sent).unwrap_or(i64::MAX);
-            let (disk_errors, stalls) = (disks.finish(sent_unix_ms), stalls.finish(sent_unix_ms));
+            let disk_errors = disks.finish(sent_unix_ms);
+            let stalls = stalls.finish(sent_unix_ms);
             Ok(ProbeData::TalosDmesg(KernelLog {
                 disk_errors,
                 stalls,

@@ -269,13 +269,15 @@ impl WorkersProbe {
         now: Instant,
         until: awake_time::AwakeInstant,
     ) -> Option<()> {
-        let (via_node, credential) = (via_node?, self.talos.as_ref()?);
+        let via_node = via_node?;
+        let credential = self.talos.as_ref()?;
         let (name, address) = {
             let state = &mut *self.lock_state();
             let unstable = state.registry.unstable_workers(now);
             let due = |name: String| {
                 let entry = state.registry.entry(&name)?;
-                let (due, address) = (entry.next_query.map(|(due, _)| due), entry.address()?);
+                let due = entry.next_query.map(|(due, _)| due);
+                let address = entry.address()?;
                 let is_off = entry.is_lost() && entry.vm.as_ref().is_some_and(|vm| vm.state.is_off());
                 (due.is_none_or(|due| due <= now) && !is_off).then_some((due, name, address))
             };

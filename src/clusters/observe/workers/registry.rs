@@ -75,7 +75,8 @@ impl WorkerEntry {
 
     fn to_worker_facts(&self, name: &str, now: Instant) -> WorkerNode {
         let aged = |(at, machine): &(Instant, WorkerMachine)| {
-            let (age, mut machine) = (now.duration_since(*at), machine.clone());
+            let age = now.duration_since(*at);
+            let mut machine = machine.clone();
             machine.booted_ago = machine.booted_ago.saturating_add(age);
             machine.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
             (age < WorkerPool::STABLE_AFTER).then_some(machine)
@@ -261,7 +262,8 @@ mod tests {
         renews: impl Fn(&str, u64) -> Option<bool>,
         ready: impl Fn(&str, u64) -> Option<(bool, bool)>,
     ) -> WorkerPool {
-        let (started, mut renewed) = (Instant::now(), BTreeMap::new());
+        let started = Instant::now();
+        let mut renewed = BTreeMap::new();
         let mut registry = WorkerRegistry::new(vec![("cp1".to_owned(), [192, 0, 2, 1].into())]);
         for at_s in (0..=until_s).step_by(10) {
             let now = started + Duration::from_secs(at_s);

@@ -70,7 +70,9 @@ mod tests {
     #[test]
     fn allows_at_most_ten_calls_per_minute_without_starving() {
         for responds in [|_| true, |_| false, |at_s| at_s % 30 == 0] as [fn(u64) -> bool; 3] {
-            let (started, mut budget, mut calls) = (Instant::now(), CallBudget::default(), Vec::new());
+            let started = Instant::now();
+            let mut budget = CallBudget::default();
+            let mut calls = Vec::new();
             for at_s in (0..600).step_by(5) {
                 let now = started + Duration::from_secs(at_s);
                 if budget.try_reserve(now, now + Duration::from_secs(4)) {

@@ -72,7 +72,8 @@ fn check_peers_not_overloaded(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
 
 /// A timeout names no cause. But if it ends consecutive starts while etcd is serving, the cause persists.
 fn check_exit_message_not_repeated(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
-    let (view, node) = (&ctx.view, ctx.target_node);
+    let view = &ctx.view;
+    let node = ctx.target_node;
     let Some((exit, ago)) = view.apiserver_exit(node).filter(|_| targets_apiserver_pod(ctx)) else { return Ok(()) };
     let had_etcd = view
         .store

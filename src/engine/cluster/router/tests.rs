@@ -42,7 +42,8 @@ impl RouterFixture {
     }
 
     fn observe(&mut self, target: ProbeTarget, kind: ProbeKind, outcome: ProbeOutcome) {
-        let (sent, at) = (self.now, self.now);
+        let sent = self.now;
+        let at = self.now;
         self.store.observe(Observation {
             target,
             path: ProbePath::Direct,

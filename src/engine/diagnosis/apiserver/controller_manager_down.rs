@@ -73,7 +73,9 @@ fn assess_running_without_lease(view: &ClusterView<'_>, name: &str, was_open: bo
 
 /// Raises if no machine runs a container of this name although some list one.
 pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open: bool) -> RuleVerdict {
-    let (mut exited, mut elsewhere, mut unknown) = (Vec::new(), false, None);
+    let mut exited = Vec::new();
+    let mut elsewhere = false;
+    let mut unknown = None;
     for node in view.nodes() {
         let containers = match view.get::<Vec<PodContainer>>(node) {
             Ok(containers) => containers,

@@ -60,7 +60,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 /// Builds the verdict for these stopped leases.
 fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
     let NodeLeases { stopped, active: moved, stopped_for: still_for, names } = leases;
-    let (time, ellipsis) = (HumanDuration(*still_for), if *stopped > names.len() as u64 { ", …" } else { "" });
+    let time = HumanDuration(*still_for);
+    let ellipsis = if *stopped > names.len() as u64 { ", …" } else { "" };
     let text =
         format!("{stopped} of {moved} nodes have not renewed their lease for {time} ({}{ellipsis})", names.join(", "));
     RuleVerdict::raised(text).with_onset_age(still_for.saturating_sub(MEAN_LEASE_AGE))
@@ -103,7 +104,8 @@ pub(crate) fn stopped_leases<'a>(view: &ClusterView<'a>) -> Result<Option<&'a No
 /// Whether most leases have stopped, and not because their kubelets use a broken API server: the one behind the VIP, or
 /// the local one on a control-plane node.
 fn is_unexplained(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
-    let (windows, is_recent) = (&view.store.windows, |at| view.now.since(at) < LEASE_RECOVERY_TIME);
+    let windows = &view.store.windows;
+    let is_recent = |at| view.now.since(at) < LEASE_RECOVERY_TIME;
     let lacks_local_apiserver =
         |node: &&NodeName| view.nodes().contains(node) && windows.ready_since(node).is_none_or(is_recent);
     leases.most_stopped()

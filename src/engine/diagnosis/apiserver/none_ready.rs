@@ -35,7 +35,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let (nodes, mut without_etcd, mut unknown) = (view.nodes(), Vec::new(), Vec::new());
+    let nodes = view.nodes();
+    let mut without_etcd = Vec::new();
+    let mut unknown = Vec::new();
     for node in nodes {
         match apiserver_state(view, node) {
             ApiserverState::Ready => return RuleVerdict::Clear,

@@ -35,7 +35,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let (windows, membership) = (&view.store.windows, &view.store.membership);
+    let windows = &view.store.windows;
+    let membership = &view.store.membership;
     let rolled_back: Vec<_> =
         view.nodes().iter().filter_map(|member| Some((member, membership.rollback(member)?))).collect();
     let Some((first, (old, detected_at))) = rolled_back.first().filter(|_| rolled_back.len() * 2 > view.nodes().len())
@@ -46,7 +47,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if closed || windows.starts_since(node, APISERVER, old.at).next().is_some() {
         return RuleVerdict::Clear;
     }
-    let (ago, index) = (view.now.since(*detected_at), membership.last_report(first).map_or(0, |status| status.index));
+    let ago = view.now.since(*detected_at);
+    let index = membership.last_report(first).map_or(0, |status| status.index);
     RuleVerdict::raised(format!("{} ago; the raft index was {}, and is {index}", HumanDuration(ago), old.index))
         .with_onset_age(ago)
 }

@@ -67,7 +67,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(server) => server.ready && server.latency >= limit,
         Err(_) => view.lookup_node(peer, ProbeKind::Apiserver).failure().is_some_and(ProbeFailure::is_unresponsive),
     };
-    let (slow, total) = (view.nodes().iter().filter(is_slow).count(), view.nodes().len());
+    let slow = view.nodes().iter().filter(is_slow).count();
+    let total = view.nodes().len();
     // One slow API server is a symptom. If most are slow they are overloaded, and a restart makes that worse.
     let is_majority = slow > 1 && slow * 2 > total;
     let suffix = if is_majority { format!("; {slow} of {total} API servers are slow or hang") } else { String::new() };

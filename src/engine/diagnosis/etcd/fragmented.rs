@@ -73,7 +73,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(status) => status,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let (size, used) = (status.db_size_bytes, status.db_in_use_bytes);
+    let size = status.db_size_bytes;
+    let used = status.db_in_use_bytes;
     // etcd before 3.4 does not report what is in use.
     if size <= view.threshold_count(&SIZE_MIN) * MIB || used == 0 {
         return RuleVerdict::Clear;

@@ -31,7 +31,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let (nodes, kind) = (view.nodes(), ProbeKind::EtcdMembers);
+    let nodes = view.nodes();
+    let kind = ProbeKind::EtcdMembers;
     // A removed member keeps its old list, and serves no reads.
     let serving = nodes.iter().filter(|node| view.is_etcd_serving(node));
     let mut lists = serving.filter_map(|node| Some((node, view.get::<EtcdMembers>(node).ok()?)));

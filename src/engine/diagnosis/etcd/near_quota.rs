@@ -79,7 +79,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     if percent < if was_open { view.threshold(&CLEAR_BELOW) } else { limit } {
         return RuleVerdict::Clear;
     }
-    let (size, quota) = (size / MIB, quota / MIB);
+    let size = size / MIB;
+    let quota = quota / MIB;
     let fsync = view.etcd_window(node).ok().and_then(|window| window.fsync(0.99));
     RuleVerdict::raised(format!("{size:.0} MiB of {quota:.0} MiB, {percent:.0} % (limit {limit:.0} %)"))
         // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.

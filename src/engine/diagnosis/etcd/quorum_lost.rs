@@ -56,7 +56,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
 /// Describes how many members are missing. `responding` counts the voters that respond but cannot work without the
 /// others.
 fn describe_missing(view: &ClusterView<'_>, responding: usize) -> String {
-    let (voters, quorum) = (view.voter_count(), view.quorum());
+    let voters = view.voter_count();
+    let quorum = view.quorum();
     let verb = if responding == 1 { "works" } else { "work" };
     match quorum.saturating_sub(responding) {
         0 => format!("{responding} of {voters} members run, but none completes a read"),

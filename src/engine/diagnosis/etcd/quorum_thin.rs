@@ -37,7 +37,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const MIN_VOTERS: usize = 3;
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let (voters, quorum) = (view.voter_count(), view.quorum());
+    let voters = view.voter_count();
+    let quorum = view.quorum();
     if voters < MIN_VOTERS {
         return RuleVerdict::Clear;
     }

@@ -69,7 +69,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let (fsync, commit) = (window.fsync(0.99), window.commit(0.99));
+    let fsync = window.fsync(0.99);
+    let commit = window.commit(0.99);
     let describe_if_slow = |operation: &str, took: Option<Duration>, limit: &Threshold| {
         let limit = view.threshold_duration(limit);
         let current_limit = if was_open { limit / 2 } else { limit };

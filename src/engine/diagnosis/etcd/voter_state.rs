@@ -48,7 +48,8 @@ impl EtcdVoterState {
 
 /// Returns the state of the member on this node.
 pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterState {
-    let (read_probe, status_probe) = (ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus);
+    let read_probe = ProbeKind::EtcdReadLinearizable;
+    let status_probe = ProbeKind::EtcdStatus;
     let read = view.lookup_node(node, read_probe);
     if read.facts().is_some() {
         return EtcdVoterState::Serving;
@@ -104,7 +105,8 @@ pub(crate) fn is_waiting(view: &ClusterView<'_>, node: &NodeName) -> bool {
 
 /// Like [`is_waiting`], but only on a machine that is not frozen.
 pub(crate) fn is_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let (talos, api) = (view.lookup_node(node, ProbeKind::TalosServices), view.lookup_node(node, ProbeKind::Apiserver));
+    let talos = view.lookup_node(node, ProbeKind::TalosServices);
+    let api = view.lookup_node(node, ProbeKind::Apiserver);
     is_waiting(view, node) && (talos.is_alive() || api.is_alive() || api.failure() == Some(&ProbeFailure::Refused))
 }
 

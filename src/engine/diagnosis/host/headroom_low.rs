@@ -61,11 +61,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let Some(allocated) = host.memory_allocated_percent() else {
             return RuleVerdict::Unknown(incomplete_guest_list(host));
         };
-        let (raised, clear) = (view.threshold(&RAISED_ABOVE), view.threshold(&CLEAR_BELOW));
+        let raised = view.threshold(&RAISED_ABOVE);
+        let clear = view.threshold(&CLEAR_BELOW);
         if if was_open { allocated < clear } else { allocated <= raised } {
             return RuleVerdict::Clear;
         }
-        let (name, details) = (&host.name, describe_swap_and_ksm(host));
+        let name = &host.name;
+        let details = describe_swap_and_ksm(host);
         RuleVerdict::raised(format!(
             "{name} has promised its VMs {allocated:.0} % of its memory (limit {raised:.0} %){details}"
         ))

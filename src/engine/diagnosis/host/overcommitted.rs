@@ -81,7 +81,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let exceeds = |value: f64, raised: &Threshold, clear: &Threshold| {
             if was_open { value >= view.threshold(clear) } else { value > view.threshold(raised) }
         };
-        let (memory, cpus) = (host.memory_allocated_percent(), host.cpu_overcommit_ratio());
+        let memory = host.memory_allocated_percent();
+        let cpus = host.cpu_overcommit_ratio();
         let mut allocated = Vec::new();
         if let Some(memory) = memory.filter(|memory| exceeds(*memory, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW)) {
             allocated.push(format!("{memory:.0} % of its memory"));
@@ -90,7 +91,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             allocated.push(format!("{cpus:.1} virtual CPUs for each hardware thread"));
         }
         if !allocated.is_empty() {
-            let (allocated, details) = (allocated.join(" and "), describe_swap_and_ksm(host));
+            let allocated = allocated.join(" and ");
+            let details = describe_swap_and_ksm(host);
             return RuleVerdict::raised(format!("{} has promised its VMs {allocated}{details}", host.name));
         }
         if memory.is_none() || cpus.is_none() {

@@ -31,7 +31,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let (mut found, mut colocated, mut unknown) = (None, Vec::new(), None);
+    let mut found = None;
+    let mut colocated = Vec::new();
+    let mut unknown = None;
     for node in view.nodes() {
         match view.get::<HypervisorHost>(node) {
             Ok(host) => {

@@ -23,7 +23,8 @@ pub(crate) fn host_values(view: &ClusterView<'_>, node: &NodeName) -> Placeholde
         return PlaceholderValues::new();
     }
     let host_of = |node: &NodeName| view.get::<HypervisorHost>(node).ok();
-    let (host, neighbour) = (host_of(node), noisy_neighbour(view, node));
+    let host = host_of(node);
+    let neighbour = noisy_neighbour(view, node);
     let guest = neighbour.or_else(|| host?.guests.iter().find(|guest| guest.can_be_limited));
     let cores = neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
     let crowded_node = node_on_shared_host(view);
@@ -33,7 +34,8 @@ pub(crate) fn host_values(view: &ClusterView<'_>, node: &NodeName) -> Placeholde
     };
     let pause_scrub = |host: &HypervisorHost| match &host.scrubbing_pool {
         Some(pool) => {
-            let (host_name, pool) = (shell_safe(&host.name)?, shell_safe(pool)?);
+            let host_name = shell_safe(&host.name)?;
+            let pool = shell_safe(pool)?;
             Some(format!(". Pause the scrub on {host_name}: `zpool scrub -p {pool}`"))
         }
         None => Some(String::new()),

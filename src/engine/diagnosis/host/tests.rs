@@ -31,7 +31,8 @@ fn settings(clusters: &[&str]) -> FleetSettings {
 
 #[test]
 fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
-    let (clusters, kind) = (["blue", "green", "red"], ProbeKind::HypervisorHost);
+    let clusters = ["blue", "green", "red"];
+    let kind = ProbeKind::HypervisorHost;
     let mut fleet = FleetEngine::restore(&settings(&clusters), &SavedState::default(), now(0));
     for at_ms in (0..=60_000).step_by(1_000) {
         for cluster in clusters {
@@ -77,7 +78,8 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
                 (ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))),
             ];
             for (kind, facts) in reports {
-                let (target, at) = (ProbeTarget::Node("blue".to_owned(), node.to_owned()), MonotonicTime(at_ms));
+                let target = ProbeTarget::Node("blue".to_owned(), node.to_owned());
+                let at = MonotonicTime(at_ms);
                 let observation = Observation {
                     target,
                     path: ProbePath::Hypervisor,
@@ -92,7 +94,9 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
         while fleet.poll(now(at_ms)).is_some() {}
     }
     let metrics = &fleet.status(&"blue".to_owned()).unwrap().node_metrics["blue-cp1"];
-    let (vm, neighbour, values) = (metrics.vm_id, metrics.busiest_guest_id, Some(&metrics.template_vars));
+    let vm = metrics.vm_id;
+    let neighbour = metrics.busiest_guest_id;
+    let values = Some(&metrics.template_vars);
     let vars = TemplateVars { node: Some("blue-cp1"), vm, neighbour, values, ..TemplateVars::default() };
     let steps = rules.iter().flat_map(|name| diagnosis::find_rule(name).unwrap().next_steps);
     steps.map(|step| vars.render(step) + "\n").collect()

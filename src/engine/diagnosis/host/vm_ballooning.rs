@@ -35,7 +35,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
         (Some(least), Some(memory)) if least < memory => {
-            let (host, taken, memory) = (&vm.host, (memory - least) / MIB, memory / MIB);
+            let host = &vm.host;
+            let taken = (memory - least) / MIB;
+            let memory = memory / MIB;
             RuleVerdict::raised(format!("{host} may take back {taken} of {memory} MiB"))
         }
         _ => RuleVerdict::Clear,

@@ -62,7 +62,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let (Some(reclaimed), Some(total)) = (vm.memory_reclaimed_bytes, vm.memory_bytes) else {
             return RuleVerdict::Clear;
         };
-        let (reclaimed, total) = (reclaimed as f64 / GIB, total as f64 / GIB);
+        let reclaimed = reclaimed as f64 / GIB;
+        let total = total as f64 / GIB;
         let limit = view.threshold(if was_open { &CLEAR_BELOW } else { &RAISED_FROM });
         if reclaimed * 100.0 < total * limit || reclaimed <= 0.0 {
             return RuleVerdict::Clear;

@@ -38,13 +38,15 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
             Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
         }
     }
-    let (voters, quorum) = (view.voter_count(), view.quorum());
+    let voters = view.voter_count();
+    let quorum = view.quorum();
     let breaks_quorum =
         |(_, nodes): &(&&str, &Vec<String>)| nodes.len() > 1 && voters - nodes.len().min(voters) < quorum;
     let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());
     match (host, unknown) {
         (Some((host, nodes)), _) => {
-            let (names, count) = (nodes.join(", "), nodes.len());
+            let names = nodes.join(", ");
+            let count = nodes.len();
             RuleVerdict::raised(format!("{count} of {voters} voters are on {host}: {names}; quorum needs {quorum}"))
         }
         (None, Some(reason)) => RuleVerdict::Unknown(reason),

@@ -80,6 +80,7 @@ pub(super) fn is_low(view: &ClusterView<'_>, fs: &FilesystemUsage, was_open: boo
 }
 
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
-    let (available, size) = (fs.available_bytes / MIB, fs.size_bytes / MIB);
+    let available = fs.available_bytes / MIB;
+    let size = fs.size_bytes / MIB;
     format!("{available} MiB of {size} MiB free at {}", fs.mounted_on)
 }

@@ -167,14 +167,17 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::Clear;
     }
     let host = view.get::<HypervisorHost>(node).ok().and_then(|host| {
-        let (name, percent, consumers) = (&host.name, host.cpu_percent?, describe_cpu_consumers(view, host));
+        let name = &host.name;
+        let percent = host.cpu_percent?;
+        let consumers = describe_cpu_consumers(view, host);
         Some(format!("; {name} is at {percent:.0} %{consumers}"))
     });
     let vm_limit = view.get::<VirtualMachine>(node).ok().and_then(|vm| Some((vm.id, vm.cpu_limit?)));
     let limit_hint = vm_limit.map(|(id, limit)| {
         format!("; its own cpulimit {limit} holds it back, too. To remove it: `qm set {id} --delete cpulimit`")
     });
-    let (host, limit_hint) = (host.unwrap_or_default(), limit_hint.unwrap_or_default());
+    let host = host.unwrap_or_default();
+    let limit_hint = limit_hint.unwrap_or_default();
     RuleVerdict::raised(format!("{} {percent:.0} % (limit {limit:.0} %){host}{limit_hint}", starvation.metric_name()))
         .with_onset_age(match starvation {
             CpuStarvation::Steal(_) => {

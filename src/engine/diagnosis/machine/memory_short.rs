@@ -64,7 +64,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let (available, total) = (machine.memory_available_bytes, machine.memory_total_bytes);
+    let available = machine.memory_available_bytes;
+    let total = machine.memory_total_bytes;
     let Some(percent) = available.saturating_mul(100).checked_div(total) else {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::TalosMachine,
@@ -75,7 +76,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     if percent >= if was_open { view.threshold_count(&CLEAR_FROM) } else { limit } {
         return RuleVerdict::Clear;
     }
-    let (available_mib, total_mib) = (available / MIB, total / MIB);
+    let available_mib = available / MIB;
+    let total_mib = total / MIB;
     let growth = memory::describe_growth(view, node, Duration::ZERO);
     RuleVerdict::raised(format!(
         "{available_mib} MiB of {total_mib} MiB available, {percent} % (limit {limit} %){growth}"

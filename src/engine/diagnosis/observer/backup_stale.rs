@@ -48,10 +48,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let Some(newest) = snapshots.newest else {
         return RuleVerdict::raised("there is no snapshot of etcd".to_owned());
     };
-    let (age, limit) = (
-        view.wall.since(newest.taken_at),
-        snapshots.interval.saturating_mul(u32::try_from(view.threshold_count(&MAX_AGE_INTERVALS)).unwrap_or(u32::MAX)),
-    );
+    let age = view.wall.since(newest.taken_at);
+    let limit =
+        snapshots.interval.saturating_mul(u32::try_from(view.threshold_count(&MAX_AGE_INTERVALS)).unwrap_or(u32::MAX));
     if age <= limit {
         return RuleVerdict::Clear;
     }

@@ -61,7 +61,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 /// nothing about the present, and reads from defib's own disk. Hypervisor probes are infrequent too, but may be the
 /// only ones that still get a response, so their results count for as long as those of a network check.
 fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a Observation> {
-    let (now, check_interval) = (view.now, ProbeKind::Canary.interval());
+    let now = view.now;
+    let check_interval = ProbeKind::Canary.interval();
     let max_age = move |kind: ProbeKind| kind.max_age().min(check_interval * 2 + kind.deadline());
     let fresh =
         view.store.iter().filter(move |observation| now.since(observation.finished_at) <= max_age(observation.kind));

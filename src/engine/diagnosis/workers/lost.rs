@@ -43,7 +43,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
     let most_stopped = best_lease_report(view).ok().flatten().is_some_and(NodeLeases::most_stopped);
     assess_workers(view, |workers| {
-        let (lost, total) = (workers.lost, workers.total.unwrap_or_default());
+        let lost = workers.lost;
+        let total = workers.total.unwrap_or_default();
         let many_lost =
             lost.saturating_mul(2) >= total || lost >= MIN_LOST_WORKERS && lost.saturating_mul(LOST_ONE_IN) >= total;
         let affected: Vec<&WorkerNode> = workers.lost_workers().collect();

@@ -68,7 +68,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 
 fn describe_worker(worker: &WorkerNode) -> String {
     let Some(machine) = &worker.machine else { return worker.name.clone() };
-    let (name, total) = (&worker.name, machine.memory_total_bytes / MIB);
+    let name = &worker.name;
+    let total = machine.memory_total_bytes / MIB;
     match last_oom_kill(machine) {
         Some(kill) => format!(
             "{name} ran out of its {total} MiB {} ago and killed {}",

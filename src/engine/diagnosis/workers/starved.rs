@@ -40,8 +40,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
             return RuleVerdict::Clear;
         }
         let describe = |worker: &WorkerNode| {
-            let (host, percent) =
-                (worker.vm.as_ref().map_or("", |vm| &vm.host), cpu_pressure(worker).unwrap_or_default());
+            let host = worker.vm.as_ref().map_or("", |vm| &vm.host);
+            let percent = cpu_pressure(worker).unwrap_or_default();
             format!("{} on {host} waits {percent:.0} % of the time", worker.name)
         };
         RuleVerdict::raised(format!(

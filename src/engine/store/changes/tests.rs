@@ -12,7 +12,8 @@ fn now(at_s: u64) -> ClockReading {
 
 /// Returns the journal rows that these facts produce, each with its earliest and latest second.
 fn feed(changes: &mut ChangeTracker, at_s: u64, node: &str, facts: ProbeData) -> Vec<String> {
-    let (target, at) = (ProbeTarget::Node("prod".to_owned(), node.to_owned()), now(at_s).mono);
+    let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
+    let at = now(at_s).mono;
     let outcome = ProbeOutcome::Healthy(facts);
     let observation = Observation {
         target,
@@ -84,14 +85,16 @@ fn records_log_line_or_task_once_within_an_hour() {
     assert_eq!(feed(changes, 4_060, "cp1", log(4_021)), NONE);
 
     let host = |at_s: &[u64]| {
-        let (kind, user) = ("qmigrate".to_owned(), "ann@pve".to_owned());
+        let kind = "qmigrate".to_owned();
+        let user = "ann@pve".to_owned();
         let task = |at_s: &u64| StartedHostTask {
             kind: kind.clone(),
             guest: Some(101),
             user: user.clone(),
             started_at: now(*at_s).wall,
         };
-        let (name, begun) = ("pve1".to_owned(), at_s.iter().map(task).collect());
+        let name = "pve1".to_owned();
+        let begun = at_s.iter().map(task).collect();
         ProbeData::HypervisorHost(Box::new(HypervisorHost { name, recent_tasks: begun, ..HypervisorHost::default() }))
     };
     let expected = "3900..3900 ann@pve began the task qmigrate for guest 101 on pve1";
@@ -122,7 +125,8 @@ fn keeps_pre_fault_changes_during_a_flood() {
 
 #[test]
 fn records_possibly_effective_action_without_extra_row() {
-    let (step, empty) = (StepId(String::new()), String::new);
+    let step = StepId(String::new());
+    let empty = String::new;
     let outcome_record =
         |action: String, outcome| JournalRecord::Outcome { run: empty(), step: step.clone(), action, outcome };
     let mut records = vec![

@@ -48,7 +48,8 @@ impl CauseConfidence {
 /// risk.
 pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     let Some(root) = status.root_cause() else { return describe_risk(status) };
-    let (rule, description) = (diagnosis::find_rule(root.rule)?, describe_root(status, root));
+    let rule = diagnosis::find_rule(root.rule)?;
+    let description = describe_root(status, root);
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
     // The failure of all API servers is a symptom too, unless one exited: it may have logged the reason.
     let all_apiservers_down = rule.component == Component::Apiserver
@@ -77,7 +78,8 @@ fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
         // No other risk explains why defib cannot evaluate the cluster.
         return None;
     }
-    let (title, evidence) = (finding_title(&[&first.key]), first.evidence(status.now));
+    let title = finding_title(&[&first.key]);
+    let evidence = first.evidence(status.now);
     let on_other_nodes =
         status.findings.iter().any(|finding| finding.key.rule == rule.name && finding.key != first.key);
     let description = match first.key.subject.node() {

@@ -19,7 +19,8 @@ fn commands_name_the_cluster_if_several_are_configured() {
         WatchedCluster { name: "prod".to_owned(), talos: true, has_other_clusters: true, ..WatchedCluster::default() };
     let activity_with = |check, unblock_condition, proposal| {
         let blockers = vec![Blocker { check, reason: ReasonMessage::new("It failed", Vec::new()), unblock_condition }];
-        let (playbook, node) = ("restart-kubelet".to_owned(), "cp1".to_owned());
+        let playbook = "restart-kubelet".to_owned();
+        let node = "cp1".to_owned();
         let finding = FindingKey { rule: "apiserver-down", subject: FindingSubject::Node(node.clone()) };
         let check_results = CheckResults { blockers, ..CheckResults::default() };
         let decisions = vec![PlaybookDecision {
@@ -38,7 +39,8 @@ fn commands_name_the_cluster_if_several_are_configured() {
     let failed = activity_with("when", UnblockCondition::Ack, None);
     let expected = "Repair cp1 by hand, then run `defib ack --playbook restart-kubelet --node cp1 --cluster prod`.";
     assert!(failed.ends_with(expected), "{failed}");
-    let (run, until) = ("R-3".to_owned(), UnixMs(0));
+    let run = "R-3".to_owned();
+    let until = UnixMs(0);
     let proposal =
         ProposedRun { run, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), expires_at: until };
     let awaiting = activity_with(AUTHORITY_GUARD, UnblockCondition::Approval, Some(proposal));
@@ -107,7 +109,9 @@ fn finding_key(spec: &'static str) -> FindingKey {
 /// Returns the status of three nodes with these findings. The first is the root cause.
 fn incident_status(open: &[&'static str]) -> ClusterStatus {
     let finding = |spec: &&'static str| {
-        let (key, text, explained_by) = (finding_key(spec), "evidence".to_owned(), Vec::new());
+        let key = finding_key(spec);
+        let text = "evidence".to_owned();
+        let explained_by = Vec::new();
         let rule = diagnosis::find_rule(key.rule).unwrap();
         Finding { key, layer: rule.layer(), class: rule.class, since: UnixMs(0), last_seen: None, text, explained_by }
     };
@@ -192,7 +196,8 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
 #[test]
 fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     let cause_with = |unknown: &'static str, reason| {
-        let (key, rule) = (finding_key(unknown), diagnosis::find_rule(finding_key(unknown).rule).unwrap());
+        let key = finding_key(unknown);
+        let rule = diagnosis::find_rule(finding_key(unknown).rule).unwrap();
         let unknown = vec![UnknownCondition { key, layer: rule.layer(), class: rule.class, reason }];
         let (cause, confidence) =
             describe_cause(&ClusterStatus { unknown, ..incident_status(&["apiserver-down cp1"]) }).unwrap();
@@ -226,7 +231,8 @@ fn every_risk_has_a_reason_that_is_not_its_own_title() {
         let mut status = risk_status(&[rule.name]);
         status.findings[0].key = rule.finding_key(&"cp1".to_owned());
         let ClusterHeadline { sentence, cause, confidence, .. } = headline_of(&status);
-        let (cause, title) = (cause.unwrap(), rule.render_title(&["cp1"]));
+        let cause = cause.unwrap();
+        let title = rule.render_title(&["cp1"]);
         assert!(sentence.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
         let is_open = cause.starts_with("not known yet: ") && cause.contains(HINT_SEPARATOR);
         assert_eq!(confidence.as_deref(), Some(if is_open { "unsure" } else { "certain" }), "{cause}");
@@ -249,7 +255,8 @@ fn risk_reason_names_its_node() {
 #[test]
 fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
     let is_about = |status: &ClusterStatus, first: &'static str| {
-        let (ClusterHeadline { sentence, next_steps: next, .. }, key) = (headline_of(status), finding_key(first));
+        let ClusterHeadline { sentence, next_steps: next, .. } = headline_of(status);
+        let key = finding_key(first);
         assert!(sentence.contains(&format!("At risk: {}, and ", finding_title(&[&key]))), "{sentence}");
         let cluster_info = WatchedCluster::default();
         assert!(
@@ -272,9 +279,11 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
 
 #[test]
 fn the_approval_of_a_proven_playbook_is_the_first_step() {
-    let (playbook, node) = ("revive-vip".to_owned(), "cp1".to_owned());
-    let (finding, check_results, proof) =
-        (finding_key("vip-lost"), CheckResults::default(), PlaybookProof::LabTested { test: "", success_rate: "" });
+    let playbook = "revive-vip".to_owned();
+    let node = "cp1".to_owned();
+    let finding = finding_key("vip-lost");
+    let check_results = CheckResults::default();
+    let proof = PlaybookProof::LabTested { test: "", success_rate: "" };
     let decisions =
         vec![PlaybookDecision { playbook: playbook.clone(), node: node.clone(), finding, check_results, proof }];
     let proposal = Some(ProposedRun { run: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
@@ -306,7 +315,8 @@ fn first_step_in_unknown_state_is_to_verify_the_api() {
 
 #[test]
 fn repair_that_ended_outage_is_not_a_suspect_change() {
-    let (at, text) = (UnixMs(55_000), "defib ran it".to_owned());
+    let at = UnixMs(55_000);
+    let text = "defib ran it".to_owned();
     let changes = [ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text }].into();
     let outage = Some(defib_engine::status::OutagePeriod { started_at: UnixMs(0), ended_at: Some(UnixMs(60_000)) });
     let aftermath = headline_of(&ClusterStatus { changes, outage, ..incident_status(&["machine-unreachable cp3"]) });
@@ -341,7 +351,9 @@ fn advises_against_restart_while_defib_is_cut_off() {
 
 #[test]
 fn recover_step_is_not_duplicated() {
-    let (playbook, node, finding) = ("reclaim-space".to_owned(), "cp1".to_owned(), finding_key("etcd-no-space"));
+    let playbook = "reclaim-space".to_owned();
+    let node = "cp1".to_owned();
+    let finding = finding_key("etcd-no-space");
     let proof = PlaybookProof::LabTested { test: "", success_rate: "" };
     let decisions = vec![PlaybookDecision { playbook, node, finding, check_results: CheckResults::default(), proof }];
     for root in ["etcd-no-space", "vip-lost"] {

@@ -216,7 +216,9 @@ async fn self_signed_certificate_is_its_own_ca_until_expiry() {
         let server = LoopbackServer::tls(tls_acceptor(served), move |stream| respond(healthy, stream)).await;
         send_to(&format!("https://{}", server.address), Some(ca)).await.map_err(|error| error.to_string())
     };
-    let (trusted, untrusted, expired) = (self_signed(2100), self_signed(2100), self_signed(2024));
+    let trusted = self_signed(2100);
+    let untrusted = self_signed(2100);
+    let expired = self_signed(2024);
     assert_eq!(send_with(&trusted, &trusted.0).await.as_deref(), Ok("ok"));
     assert!(send_with(&expired, &expired.0).await.unwrap_err().contains("expired"));
     assert!(send_with(&untrusted, &trusted.0).await.is_err(), "it is another one");

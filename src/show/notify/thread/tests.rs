@@ -90,7 +90,8 @@ fn reports_outage_within_five_seconds_then_recovery() {
 #[test]
 fn messages_give_the_same_start_and_length_of_an_outage_as_status() {
     let mut fixture = ThreadFixture::new();
-    let (began_ms, ended_ms) = (START_TIME.0 - 2_000, START_TIME.0 + 100_000);
+    let began_ms = START_TIME.0 - 2_000;
+    let ended_ms = START_TIME.0 + 100_000;
     fixture.state.headline.since_ms = Some(began_ms);
     fixture.state.headline.outage = Some(api::OutagePeriodJson { began_ms, ended_ms: None });
     assert_eq!(fixture.hold_level(100, HealthLevel::Outage), [(4, NoticeEvent::Outage)]);

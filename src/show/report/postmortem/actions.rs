@@ -104,7 +104,8 @@ pub(super) fn summary(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> Repo
         (Some(false), "it did not help", "none of them helped"),
         (None, "it is not known yet whether it helped", "it is not known yet whether they helped"),
     ];
-    let (mut clauses, mut rows) = (Vec::new(), Vec::new());
+    let mut clauses = Vec::new();
+    let mut rows = Vec::new();
     for (helped, singular, plural) in outcomes {
         let is_relevant = |index: usize| helped != Some(false) || last_success.is_none_or(|last| index > last);
         let matching = mutating_runs().filter(|(index, run)| run.helped() == helped && is_relevant(*index));

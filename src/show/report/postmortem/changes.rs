@@ -24,7 +24,8 @@ fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
             if !record.is_evidence()
                 && matches!(record.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) =>
         {
-            let (at, text) = (UnixMs(row.at_ms), format!("defib ran {}", record.action));
+            let at = UnixMs(row.at_ms);
+            let text = format!("defib ran {}", record.action);
             Some(ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text })
         }
         _ => None,

@@ -167,10 +167,12 @@ fn statement(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStateme
 impl<'a> PostmortemBuilder<'a> {
     fn new(input: PostmortemInput<'a>, history: &'a ClusterHistory) -> Option<PostmortemBuilder<'a>> {
         let records = history.incident_rows.get(input.incident)?;
-        let ((first, _), (last_stamp, last)) = (records.first()?, records.last()?);
+        let (first, _) = records.first()?;
+        let (last_stamp, last) = records.last()?;
         let mut replayed = JournalHistory::default();
         let mut findings: BTreeMap<FindingKey, RaisedFinding> = BTreeMap::new();
-        let (mut concurrent, mut began_ms) = (BTreeSet::new(), None);
+        let mut concurrent = BTreeSet::new();
+        let mut began_ms = None;
         let mut mark_concurrent = |key: &FindingKey, other_key: &FindingKey| {
             concurrent.extend([(key.clone(), other_key.clone()), (other_key.clone(), key.clone())]);
         };
@@ -187,7 +189,8 @@ impl<'a> PostmortemBuilder<'a> {
                         .findings
                         .iter()
                         .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope));
-                    let (keys, open): (Vec<FindingKey>, _) = (keys.collect(), open());
+                    let keys: Vec<FindingKey> = keys.collect();
+                    let open = open();
                     // For a finding that was raised before the journal begins, this row is the earliest evidence.
                     let fallback = RaisedFinding { seq: row.seq, at_ms: row.at_ms, ..RaisedFinding::default() };
                     for key in &keys {
@@ -312,7 +315,8 @@ impl<'a> PostmortemBuilder<'a> {
 
     /// `Outage of 6 minutes 12 seconds, from 00:06:33 to 00:12:46 UTC`.
     fn describe_outage(&self, outage: &OutageSpan) -> String {
-        let (from, duration) = (self.format_time(outage.from_ms), format_duration(outage.duration_ms));
+        let from = self.format_time(outage.from_ms);
+        let duration = format_duration(outage.duration_ms);
         let ongoing = self.ended_ms.is_none() && outage.until_ms >= self.input.until_ms;
         let until = self.format_time(outage.until_ms);
         match (outage.count, ongoing) {
@@ -519,7 +523,8 @@ impl<'a> PostmortemBuilder<'a> {
     /// The times and rows that are missing in the journal.
     fn gaps(&self, periods: &[StatePeriod]) -> Vec<ReportStatement> {
         let unobserved = periods.iter().filter(|period| period.level.is_none()).map(|period| {
-            let (from, until) = (self.format_time(period.from_ms), self.format_time(period.until_ms));
+            let from = self.format_time(period.from_ms);
+            let until = self.format_time(period.until_ms);
             let text = format!("defib saw nothing from {from} to {until} UTC, so nothing is known of that time");
             statement(text, period.rows.clone())
         });
@@ -563,7 +568,8 @@ fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
 
 /// Builds an incident with only these findings.
 fn synthetic_incident(root: FindingKey, findings: BTreeSet<FindingKey>) -> incident::Incident {
-    let (opened, state) = (MonotonicTime(0), IncidentState::Open);
+    let opened = MonotonicTime(0);
+    let state = IncidentState::Open;
     incident::Incident {
         id: String::new(),
         opened_at: opened,

@@ -173,7 +173,8 @@ pub(super) fn find_outages(periods: &[StatePeriod]) -> Vec<OutageSpan> {
     let mut outages: Vec<OutageSpan> = Vec::new();
     for period in periods.iter().filter(|period| period.level == Some(HealthLevel::Outage)) {
         if outages.last().is_none_or(|last| period.from_ms - last.until_ms > OUTAGE_MERGE_GAP_MS) {
-            let (from_ms, sentences) = (period.from_ms, BTreeMap::new());
+            let from_ms = period.from_ms;
+            let sentences = BTreeMap::new();
             outages.push(OutageSpan {
                 from_ms,
                 until_ms: from_ms,

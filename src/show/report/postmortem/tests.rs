@@ -221,7 +221,8 @@ fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
         let down = [("apiserver-down", "cp1")];
         let mut rows = vec![finding(1, 100, "apiserver-down", "cp1", "raised"), incident(2, 105, &down)];
         for (number, end) in (0..).zip(ends) {
-            let (run, seq) = (format!("R-{number}"), 3 + 2 * number);
+            let run = format!("R-{number}");
+            let seq = 3 + 2 * number;
             let decided = json!({"run": run, "incident": "I-1", "playbook": format!("p{number}"), "node": "cp1"});
             rows.push(row(seq, 110 + seq, "decision", decided));
             rows.extend((!end.is_empty()).then(|| row(seq + 1, 111 + seq, "run", json!({"run": run, "state": end}))));

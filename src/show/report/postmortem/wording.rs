@@ -6,7 +6,8 @@ use defib_base::wall_clock;
 
 /// `00:06:42`, in UTC, with the date if it differs from the date of `day_ms`. Both are Unix milliseconds.
 pub(super) fn format_timestamp(at_ms: i64, day_ms: i64) -> String {
-    let (at, day) = (wall_clock::format_date_time(at_ms), wall_clock::format_date_time(day_ms));
+    let at = wall_clock::format_date_time(at_ms);
+    let day = wall_clock::format_date_time(day_ms);
     let (date, time) = at.split_once('T').unwrap_or(("", &at));
     let time = time.trim_end_matches('Z');
     if day.starts_with(date) { time.to_owned() } else { format!("{date} {time}") }

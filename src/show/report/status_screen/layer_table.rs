@@ -30,7 +30,8 @@ impl ClusterStateJson {
     fn table_rows(&self) -> (Option<String>, Vec<(bool, String)>) {
         let layers = || self.layers().into_iter();
         let is_healthy = |layer: StackLayer, scope: &str| self.cell(layer, scope).level == HealthLevel::Healthy;
-        let (mut header, mut rows) = (None, Vec::new());
+        let mut header = None;
+        let mut rows = Vec::new();
         if self.nodes.len() > MAX_NODE_COLUMNS || self.nodes.iter().any(|node| node.chars().count() >= MIN_COLUMN_WIDTH)
         {
             for node in &self.nodes {

@@ -174,7 +174,8 @@ fn steps_follow_cause_and_displace_table() {
     ] {
         let lines = render_status(&state, &[], "defib", height);
         assert!(labels(&lines).starts_with(&expected) && lines.len() <= height, "{height}: {lines:#?}");
-        let (text, cause) = (unwrap_lines(&lines.join("\n")), state.headline.cause.as_deref().unwrap());
+        let text = unwrap_lines(&lines.join("\n"));
+        let cause = state.headline.cause.as_deref().unwrap();
         assert!(text.contains(&unwrap_lines(&format!("(likely) {cause}"))), "the cause is never cut: {lines:#?}");
         assert_eq!(text.contains("not shown: 2 steps"), height == 19, "{lines:#?}");
         assert_eq!(text.contains("… owner Ann"), height == 23, "{lines:#?}");
@@ -266,8 +267,9 @@ fn names_vip_holder_if_known() {
 #[test]
 fn cause_summary_shows_shortest_causal_path() {
     let mut report = report(&["cp1", "cp2"]);
-    let (short, down, lost) =
-        (named("machine-memory-short", "cp1"), named("apiserver-down", "cp1"), named("vip-lost", "cluster"));
+    let short = named("machine-memory-short", "cp1");
+    let down = named("apiserver-down", "cp1");
+    let lost = named("vip-lost", "cluster");
     report.state.root = Some(short.clone());
     report.state.headline.cause = Some("cp1 is short of memory: 88 MiB are left".to_owned());
     let risk = finding("machine-memory-short", "cp1", "88 MiB are left", &[]);

@@ -58,10 +58,8 @@ pub(super) fn render_page(
     if stale {
         (chrome.title, chrome.icon) = (format!("stale: {title} · defib"), assets::asset_url(assets::STALE_ICON));
     }
-    let (cluster, window) = (
-        live_scope.as_ref().map(|live_scope| live_scope.cluster),
-        live_scope.as_ref().map(|live_scope| live_scope.window.name()),
-    );
+    let cluster = live_scope.as_ref().map(|live_scope| live_scope.cluster);
+    let window = live_scope.as_ref().map(|live_scope| live_scope.window.name());
     let body = html! {
         a.skip href="#main" { "Skip to what is wrong" }
         header {

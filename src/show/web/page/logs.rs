@@ -29,7 +29,8 @@ pub(in super::super) fn page(
     grep: &str,
     (tabs, age): (&[ClusterTab], PageAge),
 ) -> Option<String> {
-    let (cluster, store) = (&watched.name, LogDirectory::in_journal_dir(journal));
+    let cluster = &watched.name;
+    let store = LogDirectory::in_journal_dir(journal);
     let own_link = log_link(journal, cluster, node);
     if node.is_empty() || own_link.is_none() && !watched.nodes.iter().any(|name| name == node) {
         return None;

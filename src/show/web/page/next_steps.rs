@@ -45,7 +45,8 @@ fn root_title(state: &ClusterStateJson) -> String {
 }
 
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
-    let (state, headline) = (ctx.state, &ctx.state.headline);
+    let state = ctx.state;
+    let headline = &ctx.state.headline;
     let journal_down = state.is_evaluated() && !state.journal_writable && state.without_journal.is_none();
     let observe_reasons: Vec<&String> = state.without_journal.iter().chain(&state.observe_only_reason).collect();
     if headline.state == HealthLevel::Healthy

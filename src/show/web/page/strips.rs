@@ -46,7 +46,9 @@ fn span_ms(ctx: &PageContext<'_>, rows: &[RecordRow]) -> i64 {
     if ctx.window != TimeWindow::Auto {
         return ctx.window.millis();
     }
-    let (headline, now_ms, default_ms) = (&ctx.state.headline, ctx.age.as_of_ms, TimeWindow::FifteenMinutes.millis());
+    let headline = &ctx.state.headline;
+    let now_ms = ctx.age.as_of_ms;
+    let default_ms = TimeWindow::FifteenMinutes.millis();
     let since_ms = headline.since_ms.filter(|_| headline.state >= HealthLevel::Degraded);
     // Earlier problems must not crowd out an ongoing outage.
     let earlier = StackLayer::ROWS.into_iter().filter(|_| headline.state != HealthLevel::Outage);
@@ -66,7 +68,8 @@ fn span_ms(ctx: &PageContext<'_>, rows: &[RecordRow]) -> i64 {
 }
 
 fn render_strips(ctx: &PageContext<'_>, rows: &[RecordRow]) -> Markup {
-    let (span_ms, as_of_ms) = (span_ms(ctx, rows), ctx.age.as_of_ms);
+    let span_ms = span_ms(ctx, rows);
+    let as_of_ms = ctx.age.as_of_ms;
     let lag_ms = if ctx.live { as_of_ms.rem_euclid(ADVANCE_INTERVAL_MS.min(span_ms / MIN_STEPS)) } else { 0 };
     // The newest change shows at once.
     let newest_ms = rows.first().map_or(i64::MIN, |row| row.at_ms.min(as_of_ms).saturating_add(1));
@@ -137,7 +140,8 @@ fn draw_markers(actions: &[(i64, String)], from_ms: i64, now_ms: i64) -> Markup 
 
 /// `outage 03:11:20Z to 03:14:02Z, 2m42s`.
 fn tooltip(period: &LevelPeriod) -> String {
-    let (from, until) = (wall_clock::format_time(period.from_ms), wall_clock::format_time(period.until_ms));
+    let from = wall_clock::format_time(period.from_ms);
+    let until = wall_clock::format_time(period.until_ms);
     let length = HumanDuration(components::time_between(period.from_ms, period.until_ms));
     format!("{} {from} to {until}, {length}", level_name(period.level))
 }

@@ -48,7 +48,9 @@ fn key(rule: &'static str, node: Option<&str>) -> FindingKey {
 
 fn finding(key: FindingKey, layer: StackLayer, since_s: i64, text: &str, causes: &[FindingKey]) -> Finding {
     let since = UnixMs(NOW_MS - since_s * 1_000);
-    let (class, text, explained_by) = (Severity::Outage, text.to_owned(), causes.to_vec());
+    let class = Severity::Outage;
+    let text = text.to_owned();
+    let explained_by = causes.to_vec();
     Finding { key, layer, class, since, last_seen: None, text, explained_by }
 }
 
@@ -323,7 +325,8 @@ fn run_is_shown_while_in_progress() {
             render_cluster(&PageContext { flash: Some(flash), ..ctx })
         })
     };
-    let (during, after) = (page(Some(run)), page(None));
+    let during = page(Some(run));
+    let after = page(None);
     assert!(strip_tags(&during).contains("restart-kubelet on cp1 (R-3) acts."));
     assert!(during.contains(flash) && !after.contains(flash));
     assert!(during.contains(r#"data-said-of="R-3""#) && during.contains(r#"data-run="R-3""#), "for the script");

@@ -69,7 +69,8 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
                     nodes.push(node);
                     continue;
                 }
-                let (label, raised) = (Cow::Borrowed("finding"), Some((finding.as_str(), vec![node])));
+                let label = Cow::Borrowed("finding");
+                let raised = Some((finding.as_str(), vec![node]));
                 entries.push(EventListEntry { at_ms: row.at_ms, label, raised, text: text.clone() });
             }
             body => {

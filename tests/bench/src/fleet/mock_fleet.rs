@@ -117,7 +117,8 @@ impl MockFleet {
 
     /// Returns a defib configuration that watches all clusters.
     pub(super) fn config(&self, listen: SocketAddr) -> String {
-        let (port, dir) = (self.port, self.dir.display());
+        let port = self.port;
+        let dir = self.dir.display();
         let files = format!("{{ ca: {dir}/ca.crt, certificate: {dir}/client.crt, key: {dir}/client.key }}");
         let cluster = |cluster: u16| {
             let address = |node| MockNodeId { cluster, node }.address();
@@ -180,7 +181,8 @@ async fn serve_connection(
     let Ok(stream) = acceptor.accept(stream).await else { return };
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     let service = service_fn(move |request: Request<Incoming>| {
-        let (metrics, stats) = (metrics.clone(), Arc::clone(&stats));
+        let metrics = metrics.clone();
+        let stats = Arc::clone(&stats);
         async move {
             let path = request.uri().path().to_owned();
             stats.lock().unwrap_or_else(PoisonError::into_inner).requests += 1;
@@ -245,7 +247,8 @@ impl MockCa {
         let mut params = CertificateParams::new(Vec::new())?;
         params.distinguished_name.push(DnType::OrganizationName, "os:reader");
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        let (ca, key) = (self.certificate.pem(), key.serialize_pem());
+        let ca = self.certificate.pem();
+        let key = key.serialize_pem();
         let [packed_ca, packed_certificate, packed_key] = [&ca, &certificate, &key].map(|text| STANDARD.encode(text));
         let talosconfig = format!(
             "context: swarm\ncontexts:\n  swarm:\n    ca: {packed_ca}\n    crt: {packed_certificate}\n    key: {packed_key}\n"

@@ -44,8 +44,9 @@ pub(crate) fn measure(clusters: u16, span: Duration, progress: fn(&str)) -> Resu
     let daemon = start_daemon(&dir, &mock, ("\"verdict\":\"healthy\"", clusters))?;
     let known = began.elapsed();
     progress(&format!("all are known after {:.0} s; measures for {} s", known.as_secs_f64(), span.as_secs()));
-    let (unhealthy, daemon_cpu, mock_cpu) =
-        (count_unhealthy_probes()?, proc::cpu_time(daemon.pid())?, proc::cpu_time(std::process::id())?);
+    let unhealthy = count_unhealthy_probes()?;
+    let daemon_cpu = proc::cpu_time(daemon.pid())?;
+    let mock_cpu = proc::cpu_time(std::process::id())?;
     mock.take_intervals_ms();
     let measuring_since = Instant::now();
     std::thread::sleep(span);
@@ -53,13 +54,12 @@ pub(crate) fn measure(clusters: u16, span: Duration, progress: fn(&str)) -> Resu
     let cpu_percent = |now: Duration, before| {
         now.saturating_sub(before).as_secs_f64() / measuring_since.elapsed().as_secs_f64() * 100.0
     };
-    let (daemon_cpu, mock_cpu) = (
-        cpu_percent(proc::cpu_time(daemon.pid())?, daemon_cpu),
-        cpu_percent(proc::cpu_time(std::process::id())?, mock_cpu),
-    );
+    let daemon_cpu = cpu_percent(proc::cpu_time(daemon.pid())?, daemon_cpu);
+    let mock_cpu = cpu_percent(proc::cpu_time(std::process::id())?, mock_cpu);
     let unhealthy = count_unhealthy_probes()?.saturating_sub(unhealthy);
     let memory = proc::memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
-    let (healthz, metrics) = (time_requests("/healthz")?, time_requests("/metrics")?);
+    let healthz = time_requests("/healthz")?;
+    let metrics = time_requests("/metrics")?;
     let raised = count_raised_findings(&dir.0.join("journal"))?;
     let summary = raised.iter().map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ");
     let name = |label: &str| format!("{clusters} clusters: {label}");

@@ -16,8 +16,8 @@ const COSTS: [(&str, &str); 3] = [("processor", "% of a core"), ("resident", "MB
 
 /// Measures both clusters in turn, each for `span`.
 pub(crate) fn measure(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
-    let ((small, _), (large, findings)) =
-        (measure_costs(ClusterShape::DEFAULT, span, progress)?, measure_costs(LARGE, span, progress)?);
+    let (small, _) = measure_costs(ClusterShape::DEFAULT, span, progress)?;
+    let (large, findings) = measure_costs(LARGE, span, progress)?;
     let name = |label: &str| format!("{} control planes and {} workers: {label}", LARGE.control_planes, LARGE.workers);
     let compare = |((label, unit), (small, large)): ((&str, &str), (f64, f64))| {
         Measurement::from_samples(
@@ -48,10 +48,12 @@ fn measure_costs(shape: ClusterShape, span: Duration, progress: fn(&str)) -> Res
     };
     let mut daemon = start_daemon(&dir, &mock, (&known, 1))?;
     mock.take_request_count();
-    let (before, measuring_since) = (proc::cpu_time(daemon.pid())?, Instant::now());
+    let before = proc::cpu_time(daemon.pid())?;
+    let measuring_since = Instant::now();
     std::thread::sleep(span);
     let spent = proc::cpu_time(daemon.pid())?.saturating_sub(before);
-    let (requests, seconds) = (mock.take_request_count(), measuring_since.elapsed().as_secs_f64());
+    let requests = mock.take_request_count();
+    let seconds = measuring_since.elapsed().as_secs_f64();
     daemon.check_running()?;
     let resident = proc::memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
     let costs = [spent.as_secs_f64() / seconds * 100.0, resident, requests as f64 / seconds * 60.0];

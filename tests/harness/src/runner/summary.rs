@@ -63,7 +63,8 @@ impl fmt::Display for TestSummary {
                 }
             }
         }
-        let (failed, seconds) = (self.failed_count(), self.wall_time.as_secs());
+        let failed = self.failed_count();
+        let seconds = self.wall_time.as_secs();
         writeln!(f, "The tests took {} min {} s.", seconds / 60, seconds % 60)?;
         write!(f, "{} passed, {failed} failed, {skipped} skipped", self.results.len() - failed - skipped)
     }

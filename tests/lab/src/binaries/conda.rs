@@ -24,7 +24,8 @@ impl CondaEnvironment {
     /// installed and `micromamba` is not on the PATH.
     pub(super) fn provide(&self, log: &dyn Fn(&str)) -> Result<Option<PathBuf>, ProvideBinaryError> {
         let dir = cache_dir()?.join(format!("{}-{}", self.name, self.version));
-        let (prefix, marker) = (dir.join("prefix"), dir.join(INSTALLED_MARKER));
+        let prefix = dir.join("prefix");
+        let marker = dir.join(INSTALLED_MARKER);
         if marker.exists() {
             return Ok(Some(prefix.join("bin")));
         }
@@ -47,7 +48,8 @@ impl CondaEnvironment {
 
     /// micromamba keeps its downloads in `dir`, too, and not in the user's own root prefix.
     fn install(&self, micromamba: &Path, dir: &Path, prefix: &Path) -> Result<(), ProvideBinaryError> {
-        let (root, prefix) = (dir.to_string_lossy(), prefix.to_string_lossy());
+        let root = dir.to_string_lossy();
+        let prefix = prefix.to_string_lossy();
         let packages: Vec<String> = self.packages.iter().map(|name| format!("{name}={}", self.version)).collect();
         let options = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"];
         let mut arguments = [&options[..], &["--root-prefix", &root, "--prefix", &prefix]].concat();

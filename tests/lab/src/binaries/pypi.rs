@@ -56,7 +56,8 @@ fn fetch(
 ) -> Result<(), ProvideBinaryError> {
     let file_error = |path: PathBuf| move |source| ProvideBinaryError::File { path, source };
     std::fs::create_dir_all(work_dir).map_err(file_error(work_dir.to_owned()))?;
-    let (requirements, target) = (work_dir.join("requirements.txt"), work_dir.join("made"));
+    let requirements = work_dir.join("requirements.txt");
+    let target = work_dir.join("made");
     std::fs::write(&requirements, REQUIREMENTS).map_err(file_error(requirements.clone()))?;
     let options = ["-m", "pip", "install", "--quiet", "--no-deps", "--only-binary=:all:", "--require-hashes"];
     let mut args: Vec<&OsStr> = options.map(OsStr::new).to_vec();

@@ -90,7 +90,8 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
 
 /// Wraps `text` behind `prefix`. Further lines are indented.
 fn wrap(prefix: &str, text: &str) -> Vec<String> {
-    let (mut lines, mut line) = (Vec::new(), prefix.to_owned());
+    let mut lines = Vec::new();
+    let mut line = prefix.to_owned();
     for word in text.split_whitespace() {
         if line.chars().count() + 1 + word.chars().count() > COLUMNS {
             lines.push(std::mem::replace(&mut line, " ".repeat(INDENT - 1)));

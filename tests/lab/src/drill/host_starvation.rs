@@ -45,7 +45,8 @@ pub(super) struct DrillStart {
 pub(super) fn begin(context: &mut DrillContext<'_>, allowed: &str) -> Result<DrillStart, DrillError> {
     context.allow_hypervisor_playbooks(&[allowed])?;
     let started_at = start_observing(context)?;
-    let (guests_before, first_fault) = (context.vm_states()?, now_ms());
+    let guests_before = context.vm_states()?;
+    let first_fault = now_ms();
     context.timeline.set_first_fault(first_fault);
     Ok(DrillStart { started_at, guests_before, first_fault })
 }
@@ -160,7 +161,8 @@ mod tests {
     #[test]
     fn requires_timely_root_cause_and_successful_runs() {
         let verdict_for = |known_ms: u64, state: &str| {
-            let (root, findings) = (Some(ROOT_CAUSE.into()), vec![DrillFindingRef { finding: ROOT_CAUSE.into() }]);
+            let root = Some(ROOT_CAUSE.into());
+            let findings = vec![DrillFindingRef { finding: ROOT_CAUSE.into() }];
             let incident = DrillIncident { incident: "I-1".into(), root, findings, ..DrillIncident::default() };
             let run = DrillRunRecord { run: "R-1".into(), state: state.into() };
             let records = vec![(1_000 + known_ms, DrillRecord::Incident(incident)), (60_000, DrillRecord::Run(run))];

@@ -175,7 +175,8 @@ impl DrillJournal {
     /// Returns whether defib is done with `finding`: every intent has an outcome, every run has ended, and no incident
     /// contains it. An incident that contained it may stay open for other reasons.
     pub(super) fn is_settled(&self, finding: &str) -> bool {
-        let (mut runs, mut incidents) = (BTreeMap::new(), BTreeMap::new());
+        let mut runs = BTreeMap::new();
+        let mut incidents = BTreeMap::new();
         for (_, record) in &self.records {
             match record {
                 DrillRecord::Decision(decision) => runs.insert(&decision.run, false),

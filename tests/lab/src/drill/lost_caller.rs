@@ -167,7 +167,8 @@ impl DefibInstance {
         let file_error = |source, path: &Path| DrillError::Lab(LabError::File { path: path.to_owned(), source });
         let template = stage.layout.drill_config();
         let mut text = std::fs::read_to_string(&template).map_err(|source| file_error(source, &template))?;
-        let (journal, playbooks) = (run.join(name), run.join("lost-caller-playbooks"));
+        let journal = run.join(name);
+        let playbooks = run.join("lost-caller-playbooks");
         for path in [&journal.with_extension("mark"), &journal] {
             context::remove_if_exists(path).map_err(|source| DrillError::Cleanup { path: path.clone(), source })?;
         }
@@ -408,7 +409,8 @@ impl<'a> RoundRunner<'a> {
     fn check_calls(&mut self) -> Result<(), DrillError> {
         let calls = self.stage.mutating_calls(self.started_at)?;
         let count = |rpc: &str| calls.iter().filter(|call| call.rpc == rpc).count();
-        let (restarts, starts) = (count("ServiceRestart"), count("ServiceStart"));
+        let restarts = count("ServiceRestart");
+        let starts = count("ServiceStart");
         self.round.repaired = starts > 0;
         if restarts > 1 || starts > 1 || calls.len() > restarts + starts {
             let descriptions: Vec<String> = calls.iter().map(|call| format!("{} {}", call.rpc, call.node)).collect();

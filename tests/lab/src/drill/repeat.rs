@@ -177,7 +177,8 @@ impl DrillSeries {
             times.sort_by(f64::total_cmp);
             let name = if self.drill == INCIDENT_B { &name.replace("the VIP back", "all well") } else { name };
             // The lower median, so that the value is a measured time.
-            let (median, last) = (times.get((times.len() - 1) / 2).copied(), times.last().copied());
+            let median = times.get((times.len() - 1) / 2).copied();
+            let last = times.last().copied();
             let _ = writeln!(
                 text,
                 "{name:<34} {:>3} {:>9} {:>9}",

@@ -133,7 +133,9 @@ impl ApidProxy {
     async fn fan_out(self, targets: Vec<String>, call: ProxiedCall) -> GrpcMessageStream<Vec<u8>> {
         let (sender, receiver) = mpsc::channel(1);
         for target in targets {
-            let (proxy, call, sender) = (self.clone(), call.clone(), sender.clone());
+            let proxy = self.clone();
+            let call = call.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     () = proxy.forward_tagged(&target, &call, &sender) => {}
@@ -168,7 +170,8 @@ enum ProxyTargets {
 impl ProxyTargets {
     /// Returns `None` if the node's own service handles or rejects the call.
     fn from_metadata(node: LabNode, path: &str, metadata: &MetadataMap) -> Option<Self> {
-        let (nodes, single) = (metadata_values(metadata, "nodes"), metadata_values(metadata, "node"));
+        let nodes = metadata_values(metadata, "nodes");
+        let single = metadata_values(metadata, "node");
         match (nodes.as_slice(), single.as_slice()) {
             _ if node.is_worker() => None,
             ([], []) | (_, [_, _, ..]) => None,
@@ -231,7 +234,8 @@ impl ServerStreamingService<Vec<u8>> for ProxyCallHandler {
     fn call(&mut self, request: Request<Vec<u8>>) -> Self::Future {
         let roles = request.extensions().get::<CallerIdentity>().map(|caller| caller.roles.clone()).unwrap_or_default();
         let call = ProxiedCall { path: self.path.clone(), roles, message: request.into_inner() };
-        let (proxy, targets) = (self.proxy.clone(), self.targets.clone());
+        let proxy = self.proxy.clone();
+        let targets = self.targets.clone();
         Box::pin(async move {
             Ok(Response::new(match targets {
                 ProxyTargets::One(target) => {
@@ -259,7 +263,8 @@ impl Service<Uri> for MachineConnector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let (tls, address) = (self.tls.clone(), self.address);
+        let tls = self.tls.clone();
+        let address = self.address;
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;

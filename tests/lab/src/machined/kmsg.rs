@@ -110,7 +110,8 @@ fn read_records(mut log: &File) -> std::io::Result<Vec<Vec<u8>>> {
     let uptime = std::fs::read_to_string("/proc/uptime")?;
     let uptime_s: f64 = uptime.split_whitespace().next().and_then(|field| field.parse().ok()).unwrap_or(0.0);
     let booted_at = SystemTime::now() - Duration::try_from_secs_f64(uptime_s).unwrap_or_default();
-    let (mut records, mut record) = (Vec::new(), vec![0; RECORD_BYTES_MAX]);
+    let mut records = Vec::new();
+    let mut record = vec![0; RECORD_BYTES_MAX];
     while records.len() < RECORDS_MAX {
         match log.read(&mut record) {
             Ok(0) => break,
@@ -126,11 +127,13 @@ fn read_records(mut log: &File) -> std::io::Result<Vec<Vec<u8>>> {
 
 fn format_record(record: &[u8], booted_at: SystemTime) -> Option<Vec<u8>> {
     let end = record.iter().position(|byte| *byte == b';')?;
-    let (head, message) = (std::str::from_utf8(&record[..end]).ok()?, &record[end + 1..]);
+    let head = std::str::from_utf8(&record[..end]).ok()?;
+    let message = &record[end + 1..];
     let mut fields = head.split(',');
     let priority: usize = fields.next()?.parse().ok()?;
     let micros: u64 = fields.nth(1)?.parse().ok()?;
-    let (facility, level) = (FACILITIES.get(priority >> 3)?, PRIORITIES[priority & 7]);
+    let facility = FACILITIES.get(priority >> 3)?;
+    let level = PRIORITIES[priority & 7];
     let time = humantime::format_rfc3339_nanos(booted_at + Duration::from_micros(micros)).to_string();
     // Go leaves out zeros at the end of a fraction.
     let time = time.trim_end_matches('Z').trim_end_matches('0').trim_end_matches('.');
@@ -141,7 +144,8 @@ fn format_record(record: &[u8], booted_at: SystemTime) -> Option<Vec<u8>> {
 
 /// Decodes the kernel's escapes for unprintable bytes, such as `\x0a`.
 fn unescape(message: &[u8]) -> Vec<u8> {
-    let (mut decoded, mut rest) = (Vec::with_capacity(message.len()), message);
+    let mut decoded = Vec::with_capacity(message.len());
+    let mut rest = message;
     while let Some((first, after)) = rest.split_first() {
         let escaped = match (first, after) {
             (b'\\', [b'x', digits @ ..]) => digits.get(..2).and_then(|two| std::str::from_utf8(two).ok()),

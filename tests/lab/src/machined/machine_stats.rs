@@ -37,7 +37,8 @@ impl NodeStatsReader {
     pub(super) fn new(layout: &LabLayout, node: LabNode, cgroups: CgroupHierarchies) -> Self {
         let cgroup_path = node_cgroup(node, None);
         let cpu_before_boot = usage::cpu_time(&cgroups, &cgroup_path).unwrap_or_default();
-        let (clock_offset_file, backdate_marker) = (layout.clock_offset(node), layout.backdate_boot_marker(node));
+        let clock_offset_file = layout.clock_offset(node);
+        let backdate_marker = layout.backdate_boot_marker(node);
         Self { cgroups, cgroup_path, clock_offset_file, backdate_marker, booted_at: SystemTime::now(), cpu_before_boot }
     }
 
@@ -45,8 +46,9 @@ impl NodeStatsReader {
     pub(super) fn memory(&self) -> Result<wire::MemInfo, Status> {
         let meminfo = read_proc_file("/proc/meminfo")?;
         let meminfo_field = |key: &str| stat_field(&meminfo, key).ok_or_else(|| Status::internal(format!("no {key}")));
-        let (total, available, free) =
-            (meminfo_field("MemTotal:")?, meminfo_field("MemAvailable:")?, meminfo_field("MemFree:")?);
+        let total = meminfo_field("MemTotal:")?;
+        let available = meminfo_field("MemAvailable:")?;
+        let free = meminfo_field("MemFree:")?;
         let cgroup_memory = usage::memory(&self.cgroups, &self.cgroup_path);
         let Some(limit) = cgroup_memory.limit.map(|bytes| bytes / 1024).filter(|limit| *limit < total) else {
             return Ok(wire::MemInfo { memtotal: total, memfree: free, memavailable: available });
@@ -59,9 +61,10 @@ impl NodeStatsReader {
     /// Returns the node's own CPU times. Unused time counts as idle.
     pub(super) fn system_stat(&self) -> Result<wire::SystemStat, Status> {
         let missing = || Status::internal(format!("cgroup {} tells no processor time", self.cgroup_path));
-        let (now, before) =
-            (usage::cpu_time(&self.cgroups, &self.cgroup_path).ok_or_else(missing)?, self.cpu_before_boot);
-        let (user, system) = (now.user - before.user, now.system - before.system);
+        let now = usage::cpu_time(&self.cgroups, &self.cgroup_path).ok_or_else(missing)?;
+        let before = self.cpu_before_boot;
+        let user = now.user - before.user;
+        let system = now.system - before.system;
         let steal = now.throttled - before.throttled;
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         #[expect(clippy::cast_precision_loss, reason = "no machine has so many processors")]

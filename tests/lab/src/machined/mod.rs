@@ -241,7 +241,8 @@ async fn accept_loop(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (acceptor, accepted) = (acceptor.clone(), accepted.clone());
+        let acceptor = acceptor.clone();
+        let accepted = accepted.clone();
         tokio::spawn(async move {
             let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
             let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());

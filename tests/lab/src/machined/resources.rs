@@ -216,7 +216,8 @@ impl State for MachinedServer {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchEventStream>, Status> {
         routing::reject_fan_out(request.metadata(), "/cosi.resource.State/Watch")?;
         let query = request.get_ref().clone();
-        let (argument, now_ms) = (format!("{}/{}", query.namespace, query.r#type), self.stats.clock().0);
+        let argument = format!("{}/{}", query.namespace, query.r#type);
+        let now_ms = self.stats.clock().0;
         let resources = self.resources.clone();
         let handler = async move { resources.watch(query, now_ms) };
         self.execute(&request, "Watch", &argument, handler).await.1.map(Response::new)
@@ -275,7 +276,8 @@ fn hostname_spec(name: &str) -> ResourceSpec {
 
 /// Builds the system information of a QEMU VM, with the UUID that the simulated Proxmox also has.
 fn system_information_spec(uuid: &str) -> ResourceSpec {
-    let (manufacturer, product_name) = ("QEMU".to_owned(), "Standard PC (Q35 + ICH9, 2009)".to_owned());
+    let manufacturer = "QEMU".to_owned();
+    let product_name = "Standard PC (Q35 + ICH9, 2009)".to_owned();
     let yaml = format!("manufacturer: {manufacturer}\nproductName: {product_name}\nuuid: {uuid}\n");
     ResourceSpec {
         owner: "hardware.SystemInfoController",
@@ -307,7 +309,8 @@ fn etcd_member_spec(id: u64) -> ResourceSpec {
 }
 
 fn service_spec(running: bool, healthy: Option<bool>) -> ResourceSpec {
-    let (unknown, healthy) = (healthy.is_none(), healthy.unwrap_or(false));
+    let unknown = healthy.is_none();
+    let healthy = healthy.unwrap_or(false);
     ResourceSpec {
         owner: "v1alpha1.ServiceController",
         proto: ServiceSpec { running, healthy, unknown }.encode_to_vec(),
@@ -317,7 +320,8 @@ fn service_spec(running: bool, healthy: Option<bool>) -> ResourceSpec {
 
 /// Up to Talos 1.13, etcd's data is a directory on the EPHEMERAL partition.
 fn etcd_volume_spec() -> ResourceSpec {
-    let (ready, directory) = (6, 3);
+    let ready = 6;
+    let directory = 3;
     let parent_id = "EPHEMERAL".to_owned();
     ResourceSpec {
         owner: "block.VolumeManagerController",

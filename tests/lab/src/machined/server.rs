@@ -154,7 +154,9 @@ impl MachinedServer {
     /// Schedules a reboot of the node, optionally erasing its data.
     fn schedule_reboot(&self, erase: bool) -> Result<(), Status> {
         let binary = crate::lab::find_lab_binary().map_err(|e| Status::internal(e.to_string()))?;
-        let (node, layout, services) = (self.node, self.layout.clone(), Arc::clone(&self.services));
+        let node = self.node;
+        let layout = self.layout.clone();
+        let services = Arc::clone(&self.services);
         let stage = if erase { LabMachineStage::Resetting } else { LabMachineStage::Rebooting };
         let previous = services.begin_shutdown(stage);
         tokio::spawn(async move {
@@ -236,7 +238,8 @@ impl MachineService for MachinedServer {
         &self,
         request: Request<wire::ServiceStartRequest>,
     ) -> GrpcResult<wire::ServiceStartResponse> {
-        let (services, id) = (Arc::clone(&self.services), request.get_ref().id.clone());
+        let services = Arc::clone(&self.services);
+        let id = request.get_ref().id.clone();
         let handler = async move {
             services.start(&id)?;
             let resp = format!("Service {id:?} started");
@@ -246,7 +249,8 @@ impl MachineService for MachinedServer {
     }
 
     async fn service_stop(&self, request: Request<wire::ServiceStopRequest>) -> GrpcResult<wire::ServiceStopResponse> {
-        let (services, id) = (Arc::clone(&self.services), request.get_ref().id.clone());
+        let services = Arc::clone(&self.services);
+        let id = request.get_ref().id.clone();
         let handler = async move {
             services.stop(&id)?;
             let resp = format!("Service {id:?} stopped");
@@ -263,7 +267,8 @@ impl MachineService for MachinedServer {
             // The caller sees this as a broken connection.
             return Err(Status::unavailable("the lab lost this call"));
         }
-        let (services, id) = (Arc::clone(&self.services), request.get_ref().id.clone());
+        let services = Arc::clone(&self.services);
+        let id = request.get_ref().id.clone();
         let handler = async move {
             services.restart(&id).await?;
             let resp = format!("Service {id:?} restarted");
@@ -273,7 +278,8 @@ impl MachineService for MachinedServer {
     }
 
     async fn restart(&self, request: Request<wire::RestartRequest>) -> GrpcResult<wire::RestartResponse> {
-        let (args, socket) = (request.get_ref().clone(), self.layout.containerd_socket(self.node));
+        let args = request.get_ref().clone();
+        let socket = self.layout.containerd_socket(self.node);
         let handler = async move {
             if !cri::targets_pods(&args.namespace, args.driver())? {
                 return Err(Status::unknown(format!("container {:?} not found", args.id)));
@@ -319,7 +325,8 @@ impl MachineService for MachinedServer {
     }
 
     async fn containers(&self, request: Request<wire::ContainersRequest>) -> GrpcResult<wire::ContainersResponse> {
-        let (args, socket) = (request.get_ref().clone(), self.layout.containerd_socket(self.node));
+        let args = request.get_ref().clone();
+        let socket = self.layout.containerd_socket(self.node);
         let handler = async move {
             // Talos's own containers, in namespace `system`, have no counterpart here.
             let pods = cri::targets_pods(&args.namespace, args.driver())?;
@@ -334,7 +341,9 @@ impl MachineService for MachinedServer {
     async fn logs(&self, request: Request<wire::LogsRequest>) -> GrpcResult<Self::LogsStream> {
         let args = request.get_ref();
         let argument = format!("{}/{}", args.namespace, args.id);
-        let (layout, node, log_request) = (self.layout.clone(), self.node, args.clone());
+        let layout = self.layout.clone();
+        let node = self.node;
+        let log_request = args.clone();
         // A negative count means the whole log (`None`). Zero means no lines.
         let lines = usize::try_from(args.tail_lines).ok();
         let handler = async move {
@@ -352,7 +361,9 @@ impl MachineService for MachinedServer {
     type DmesgStream = DataChunkStream;
 
     async fn dmesg(&self, request: Request<wire::DmesgRequest>) -> GrpcResult<Self::DmesgStream> {
-        let (args, node, booted_at) = (*request.get_ref(), self.node, self.stats.booted_at);
+        let args = *request.get_ref();
+        let node = self.node;
+        let booted_at = self.stats.booted_at;
         let handler = async move {
             let open_error = |e| Status::unknown(format!("error opening /dev/kmsg reader: {e}"));
             let mut log = kmsg::NodeKernelLog::open(node, booted_at, args.tail).map_err(open_error)?;
@@ -439,7 +450,8 @@ impl MachineService for MachinedServer {
 impl TimeService for MachinedServer {
     async fn time(&self, request: Request<wire::Empty>) -> GrpcResult<wire::time::TimeResponse> {
         let (local_ms, true_ms) = self.stats.clock();
-        let (localtime, remotetime) = (Some(timestamp(local_ms)), Some(timestamp(true_ms)));
+        let localtime = Some(timestamp(local_ms));
+        let remotetime = Some(timestamp(true_ms));
         let messages = vec![wire::time::Time { metadata: None, server: "lab".to_owned(), localtime, remotetime }];
         self.handle_unary(&request, "Time", "", async { Ok(wire::time::TimeResponse { messages }) }).await
     }

@@ -150,7 +150,8 @@ pub fn run_hosts() -> Result<(), MockProxmoxError> {
         bound.map_err(|source| MockProxmoxError::Listen { address, source })
     };
     let listeners = [bind(LabHypervisorHost::Pve1)?, bind(LabHypervisorHost::Pve2)?];
-    let (inventory, ca) = (InventoryFile::new(lab.layout().proxmox_state()), lab.layout().certificate("pve-root-ca"));
+    let inventory = InventoryFile::new(lab.layout().proxmox_state());
+    let ca = lab.layout().certificate("pve-root-ca");
     let backend = ProxmoxBackend::Real(lab.cgroups().clone());
     run_server(
         ProxmoxServerConfig { inventory, lab: Some(lab), backend, release: ProxmoxRelease::V9 },
@@ -178,7 +179,8 @@ fn run_server(
     let addresses = [local_address(pve1)?, local_address(pve2)?];
     let host_server = |host, address: SocketAddr| {
         let HostTlsIdentity { acceptor, fingerprint } = cert_authority.issue(host, address.ip())?;
-        let (proxy_workers, root_workers) = (ApiWorkerPool::new(), ApiWorkerPool::new());
+        let proxy_workers = ApiWorkerPool::new();
+        let root_workers = ApiWorkerPool::new();
         Ok::<_, MockProxmoxError>(HostServer {
             address: address.ip(),
             acceptor,
@@ -191,7 +193,9 @@ fn run_server(
         [host_server(LabHypervisorHost::Pve1, addresses[0])?, host_server(LabHypervisorHost::Pve2, addresses[1])?];
     std::fs::write(ca, &cert_authority.pem).map_err(|source| MockProxmoxError::File { path: ca.to_owned(), source })?;
     let ProxmoxServerConfig { inventory, lab, backend, release } = config;
-    let (statistics, tasks, guest_locks) = (StatisticsCache::default(), TaskHistory::default(), Mutex::default());
+    let statistics = StatisticsCache::default();
+    let tasks = TaskHistory::default();
+    let guest_locks = Mutex::default();
     let cluster =
         Arc::new(ProxmoxCluster { inventory, lab, backend, release, host_servers, statistics, tasks, guest_locks });
     let listen_error = |source| MockProxmoxError::Listen { address: addresses[0], source };

@@ -68,7 +68,9 @@ pub(super) const NEIGHBOURS: [NeighbourGuest; 7] = [
 ];
 
 const fn worker(id: u64, name: &'static str) -> NeighbourGuest {
-    let (host, kind, fault_workload) = (LabHypervisorHost::Pve1, GuestKind::Qemu, GuestWorkload::BurnCpu);
+    let host = LabHypervisorHost::Pve1;
+    let kind = GuestKind::Qemu;
+    let fault_workload = GuestWorkload::BurnCpu;
     NeighbourGuest { id, name, host, kind, cores: 1, memory_mib: 128, fault_workload }
 }
 

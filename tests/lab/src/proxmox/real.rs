@@ -30,7 +30,8 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates the hosts and all guests except the nodes, and starts the API server process.
 pub(crate) fn start_proxmox(lab: &Lab) -> Result<(), LabError> {
-    let (cgroups, file) = (lab.cgroups(), InventoryFile::new(lab.layout().proxmox_state()));
+    let cgroups = lab.cgroups();
+    let file = InventoryFile::new(lab.layout().proxmox_state());
     let host = host_cgroup(LabHypervisorHost::Pve1);
     cgroups.create(&host)?;
     // The host gets the share of three nodes, relative to the ops host.
@@ -182,7 +183,8 @@ fn apply_transition(lab: &Lab, id: u64, apply_transition: PowerTransition) -> Re
             PowerTransition::Thaw => lab.remove_fault(LabFault::Freeze(node)),
         };
     }
-    let (cgroups, name) = (lab.cgroups(), guest_cgroup(id));
+    let cgroups = lab.cgroups();
+    let name = guest_cgroup(id);
     match apply_transition {
         PowerTransition::Freeze => Ok(cgroups.freeze(&name)?),
         PowerTransition::Thaw => Ok(cgroups.thaw(&name)?),

@@ -164,7 +164,8 @@ mod tests {
 
     #[test]
     fn statistics_expire_after_five_minutes() {
-        let (entry, now) = ((Instant::now(), StatisticsRow::new()), Instant::now());
+        let entry = (Instant::now(), StatisticsRow::new());
+        let now = Instant::now();
         assert!(unexpired(Some(&entry), now + Duration::from_secs(299)).is_some());
         assert!(unexpired(Some(&entry), now + Duration::from_secs(301)).is_none());
     }

@@ -108,7 +108,8 @@ impl TaskHistory {
         let pid = tasks.front().map_or(FIRST_PID, |newest| newest.pid + 1);
         let started_s = unix_ms() / 1000;
         let upid = format!("UPID:{host}:{pid:08X}:{pid:08X}:{started_s:08X}:{kind}:{vm_id}:{user}:");
-        let (user, log) = (user.to_owned(), Vec::new());
+        let user = user.to_owned();
+        let log = Vec::new();
         tasks.push_front(MockProxmoxTask {
             upid: upid.clone(),
             host,

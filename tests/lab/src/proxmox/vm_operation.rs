@@ -98,7 +98,8 @@ impl ProxmoxRequestContext {
             PowerOperation::Stop | PowerOperation::Shutdown if managed => Some("hastop"),
             _ => None,
         };
-        let (cluster, host) = (Arc::clone(&self.cluster), self.host);
+        let cluster = Arc::clone(&self.cluster);
+        let host = self.host;
         let upid = cluster.tasks.begin(host, ha_task_type.unwrap_or(operation.task_type()), id, &self.caller);
         let response = Value::from(upid.clone()).into();
         tokio::spawn(async move {

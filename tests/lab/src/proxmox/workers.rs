@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn first_sample_is_zero_and_samples_are_reused() {
-        let (mut worker, started) = (ApiWorker::default(), Instant::now());
+        let mut worker = ApiWorker::default();
+        let started = Instant::now();
         let after = |seconds| started + Duration::from_secs(seconds);
         assert_eq!(worker.cpus_used(1, 100.0, 2, started), 0.0);
         assert_eq!(worker.cpus_used(1, 104.0, 2, after(4)), 0.0, "eight seconds of a processor are too few");

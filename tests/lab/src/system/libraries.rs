@@ -32,7 +32,9 @@ fn loader_path(header: &[u8]) -> Option<PathBuf> {
         Some(bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
     };
     header.starts_with(b"\x7fELF").then_some(())?;
-    let (table, entry_size, entries) = (read_le(32, 4)?, read_le(54, 2)?, read_le(56, 2)?);
+    let table = read_le(32, 4)?;
+    let entry_size = read_le(54, 2)?;
+    let entries = read_le(56, 2)?;
     let entry =
         (0..entries).map(|index| table + index * entry_size).find(|offset| read_le(*offset, 4) == Some(PT_INTERP))?;
     let path = header.get(read_le(entry + 8, 4)?..)?.split(|byte| *byte == 0).next()?;

@@ -126,7 +126,8 @@ fn io_controller(cgroups: &CgroupHierarchies) -> &'static str {
 fn whole_disk(path: &Path) -> Result<String, ThrottleError> {
     let no_disk = || ThrottleError::NoDisk(path.to_owned());
     let device = fs::metadata(path).map_err(|_| no_disk())?.dev();
-    let (major, minor) = (nix::sys::stat::major(device), nix::sys::stat::minor(device));
+    let major = nix::sys::stat::major(device);
+    let minor = nix::sys::stat::minor(device);
     let sysfs_dir = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).map_err(|_| no_disk())?;
     if !sysfs_dir.join("partition").exists() {
         return Ok(format!("{major}:{minor}"));

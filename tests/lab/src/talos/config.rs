@@ -14,7 +14,8 @@ pub(super) fn generate(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Resul
     let kubernetes = reported_version(&layout.binary("kubelet"))?;
     let etcd = reported_version(&layout.binary("etcd"))?;
     write_file(&patch, &config_patch(cgroups, &kubernetes, &etcd))?;
-    let (secrets, patch) = (layout.pki().join("secrets.yaml"), format!("@{}", patch.display()));
+    let secrets = layout.pki().join("secrets.yaml");
+    let patch = format!("@{}", patch.display());
     let output = layout.talos_config();
     let (endpoint, names) =
         (format!("https://{VIP}:{API_PORT}"), LabNode::CONTROL_PLANES.map(|node| node.address().to_string()));

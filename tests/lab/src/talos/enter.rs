@@ -70,7 +70,8 @@ pub fn enter(node: LabNode) -> Result<std::convert::Infallible, EnterError> {
     if std::process::id() != 1 {
         return Err(EnterError::NotPid1);
     }
-    let (layout, cgroups) = (LabLayout::default(), CgroupHierarchies::detect()?);
+    let layout = LabLayout::default();
+    let cgroups = CgroupHierarchies::detect()?;
     let config = layout.talos_config();
     let config = std::fs::read(&config).map_err(|source| EnterError::File { path: config, source })?;
     let root = NodeRootfs::assemble(&layout, node, &cgroups)?;
@@ -219,7 +220,8 @@ impl NodeRootfs {
     }
 
     fn remount_read_only(&self, target: &str) -> Result<(), EnterError> {
-        let (path, none) = (self.path_of(target), None::<&str>);
+        let path = self.path_of(target);
+        let none = None::<&str>;
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
         mount(none, &path, none, flags, none).map_err(|source| EnterError::Syscall {
             operation: "protect",

@@ -118,7 +118,8 @@ fn handle_request(stream: &TcpStream, content: &RegistryContent) -> std::io::Res
     let request_line = lines.next().transpose()?.unwrap_or_default();
     lines.find(|line| line.as_ref().is_ok_and(String::is_empty));
     let mut parts = request_line.split(' ');
-    let (method, target) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let method = parts.next().unwrap_or_default();
+    let target = parts.next().unwrap_or_default();
     let path = Path::new(target.split('?').next().unwrap_or_default()).to_string_lossy().into_owned();
     let empty = ("application/json", b"{}".to_vec());
     let found = content.get(&path).or((path.trim_end_matches('/') == "/v2").then_some(&empty));

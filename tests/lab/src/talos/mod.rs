@@ -113,8 +113,10 @@ pub(crate) fn start_node(lab: &Lab, node: LabNode) -> Result<(), TalosLabError> 
 
 /// Runs the real talosctl against a node, from the ops host and as an administrator.
 pub(crate) fn talosctl(layout: &LabLayout, node: LabNode, arguments: &[&str]) -> Result<String, TalosLabError> {
-    let (program, config) = (layout.binary("talosctl"), layout.talosconfig());
-    let (program, config) = (program.to_string_lossy().into_owned(), config.to_string_lossy().into_owned());
+    let program = layout.binary("talosctl");
+    let config = layout.talosconfig();
+    let program = program.to_string_lossy().into_owned();
+    let config = config.to_string_lossy().into_owned();
     let address = node.address().to_string();
     let flags = ["--talosconfig", &config, "--context", "admin", "-e", &address, "-n", &address];
     let ops_namespace = layout.namespace(LabNamespace::Ops);

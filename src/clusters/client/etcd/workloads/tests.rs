@@ -85,7 +85,8 @@ impl FakeEtcdStore {
         let kvs =
             page.map(|(key, created)| KeyValueProto { key: key.clone(), created: *created, value: value.clone() });
         let kvs: Vec<KeyValueProto> = kvs.collect();
-        let (header, count) = (Some(ResponseHeaderProto { revision: self.revision }), matching().count() as u64);
+        let header = Some(ResponseHeaderProto { revision: self.revision });
+        let count = matching().count() as u64;
         self.pages += usize::from(!request.count_only);
         self.counts += usize::from(request.count_only);
         let is_page = request.keys_only && request.limit > 0;
@@ -114,7 +115,8 @@ struct WorkloadsFixture {
 impl WorkloadsFixture {
     /// The first `dead` members have a closed port.
     async fn new(dead: usize) -> WorkloadsFixture {
-        let (ca, dir) = (TestCa::new(), tempfile::tempdir().unwrap());
+        let ca = TestCa::new();
+        let dir = tempfile::tempdir().unwrap();
         let store = Arc::<std::sync::Mutex<FakeEtcdStore>>::default();
         store.lock().unwrap().put("namespaces/default");
         let shared = Arc::clone(&store);
@@ -229,7 +231,8 @@ async fn another_prefix_is_unreadable_and_an_empty_etcd_only_until_its_first_nam
     fixture.store().keys = BTreeMap::from([(b"/other/namespaces/default".to_vec(), 1)]);
     fixture.store().value = Some(Vec::new());
     let errors = async |minute| {
-        let (leases, leaders) = (member.node_leases(TIMEOUT).await, member.leaders(TIMEOUT).await);
+        let leases = member.node_leases(TIMEOUT).await;
+        let leaders = member.leaders(TIMEOUT).await;
         [leases.err(), leaders.err(), member.node("w1", TIMEOUT).await.err(), fixture.poll(minute).await.err()]
     };
     assert_eq!(errors(0).await, [(); 4].map(|()| Some(registry::missing_registry_error())));

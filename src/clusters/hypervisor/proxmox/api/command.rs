@@ -156,7 +156,8 @@ impl ProxmoxClient {
         deadline: awake_time::AwakeInstant,
     ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
         let (method, path, form) = command.request_parts(vm);
-        let (endpoints, mut failover_error) = (self.endpoints_by_preference(Some(vm.host)), FailoverError::default());
+        let endpoints = self.endpoints_by_preference(Some(vm.host));
+        let mut failover_error = FailoverError::default();
         for (attempt, (_, endpoint)) in endpoints.iter().enumerate() {
             let request =
                 endpoint.build_request(auth, method.clone(), &path, &form).map_err(VmCommandError::NotSent)?;

@@ -94,7 +94,8 @@ impl ProxmoxApiEndpoint {
         path: &str,
         deadline: AwakeInstant,
     ) -> Result<ProxmoxResponse, ProbeError> {
-        let (started_at, request) = (AwakeInstant::now(), self.build_request(auth, Method::GET, path, "")?);
+        let started_at = AwakeInstant::now();
+        let request = self.build_request(auth, Method::GET, path, "")?;
         let connected = self.connect(auth, deadline).await;
         // A local error, or an already expired deadline, says nothing about the endpoint.
         match &connected {

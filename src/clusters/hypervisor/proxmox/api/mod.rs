@@ -259,7 +259,8 @@ impl ProxmoxClient {
         host: Option<&str>,
         deadline: AwakeInstant,
     ) -> Result<(usize, ProxmoxResponse), ProbeError> {
-        let (endpoints, mut failover_error) = (self.endpoints_by_preference(host), FailoverError::default());
+        let endpoints = self.endpoints_by_preference(host);
+        let mut failover_error = FailoverError::default();
         for (attempt, (index, endpoint)) in endpoints.iter().enumerate() {
             let attempt_deadline = endpoint_deadline(deadline, endpoints.len() - attempt);
             let response = match endpoint.get(auth, path, attempt_deadline).await {

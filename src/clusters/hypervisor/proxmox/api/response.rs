@@ -66,7 +66,8 @@ async fn read_response(response: Response<Incoming>) -> Result<ProxmoxResponse, 
         None => status.canonical_reason().unwrap_or_default().to_owned(),
     };
     let bytes_max = if status.is_success() { BODY_BYTES_MAX } else { ERROR_BYTES_MAX };
-    let (mut frames, mut body) = (response.into_body(), Vec::new());
+    let mut frames = response.into_body();
+    let mut body = Vec::new();
     while let Some(frame) = frames.frame().await {
         match frame {
             Ok(frame) => body.extend_from_slice(frame.data_ref().map_or(&[][..], |chunk| &chunk[..])),

@@ -80,7 +80,8 @@ fn parses_every_sample() {
 fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
     for name in ["7/cluster_resources.json", "8/cluster_resources.json"] {
         let ProxmoxResources { guests, hosts } = parse_sample(name);
-        let (cp2, template) = (&guests[0], &guests[1]);
+        let cp2 = &guests[0];
+        let template = &guests[1];
         assert_eq!((cp2.id, cp2.host.as_str(), cp2.state.as_str()), (100, "pve2", "running"));
         assert!(cp2.cpu.is_some_and(|cpu| (0.024..0.025).contains(&cpu)) && !cp2.template, "{cp2:?}");
         assert_eq!((template.template, template.cpu, template.memory_used_bytes), (true, None, None));
@@ -246,7 +247,8 @@ const ERROR_SAMPLES: [(&str, &str); 11] = [
 
 /// Builds an error response as Proxmox sends it: the connection closes afterwards, and an empty body has no length.
 pub(crate) fn error_response(name: &str) -> String {
-    let (line, body) = (sample(name)["status_line"].as_str().unwrap().to_owned(), sample(name)["body"].clone());
+    let line = sample(name)["status_line"].as_str().unwrap().to_owned();
+    let body = sample(name)["body"].clone();
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let length = if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
     format!("HTTP/1.1 {line}\r\nConnection: close\r\n{length}\r\n{body}")
@@ -263,8 +265,8 @@ async fn errors_keep_their_message_and_do_not_fail_over() {
     for (name, expected) in ERROR_SAMPLES {
         cases.spawn(async move {
             let response = error_response(name);
-            let (pve, other) =
-                (ProxmoxStub::new(move |_| Some(response.clone())).await, ProxmoxStub::new(|_| None).await);
+            let pve = ProxmoxStub::new(move |_| Some(response.clone())).await;
+            let other = ProxmoxStub::new(|_| None).await;
             let error = ProxmoxClient::new(&pve.config_with(&other)).version(deadline()).await.unwrap_err();
             assert!(error.to_string().contains(expected), "{name}: {error}");
             let unknown = matches!(error, ProbeError::Unknown(UnknownCause::Unauthorized(_)));
@@ -372,7 +374,9 @@ async fn serve(
     requests: Arc<Mutex<Vec<String>>>,
 ) {
     while let Ok((stream, _)) = listener.accept().await {
-        let (acceptor, handler, requests) = (acceptor.clone(), Arc::clone(&handler), Arc::clone(&requests));
+        let acceptor = acceptor.clone();
+        let handler = Arc::clone(&handler);
+        let requests = Arc::clone(&requests);
         tokio::spawn(async move {
             let Ok(mut stream) = acceptor.accept(stream).await else { return };
             let Some(request) = read_request(&mut stream).await else { return };
@@ -646,7 +650,8 @@ async fn lost_response_looks_up_task_and_never_resends() {
     let other_tasks =
         format!(r#"{{"upid":"{OLD_UPID}","status":"OK","endtime":1}},{{"upid":"{}"}}"#, UPID.replace("!act", "!all"));
     for (new, expected) in [(format!(r#",{{"upid":"{UPID}"}}"#), "Ok(Done)"), (String::new(), "Err(Unanswered(")] {
-        let (before, after) = (ok_response(&format!("[{other_tasks}]")), ok_response(&format!("[{other_tasks}{new}]")));
+        let before = ok_response(&format!("[{other_tasks}]"));
+        let after = ok_response(&format!("[{other_tasks}{new}]"));
         let posted = std::sync::atomic::AtomicBool::new(false);
         let pve = ProxmoxStub::new(move |request| match request {
             request if request.starts_with("POST") => {

@@ -98,7 +98,8 @@ fn new_or_short_outage_has_a_visible_bar() {
 #[test]
 fn report_starts_with_summary_and_collapses_the_rest() {
     let statement = |text: &str| ReportStatement { text: text.to_owned(), ..ReportStatement::default() };
-    let (happened, course) = (statement("Outage of 6 minutes."), vec![statement("defib ran x.")]);
+    let happened = statement("Outage of 6 minutes.");
+    let course = vec![statement("defib ran x.")];
     let report = IncidentReport {
         brief: IncidentBrief {
             what_happened: happened,

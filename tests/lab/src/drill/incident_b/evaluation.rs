@@ -67,8 +67,9 @@ pub struct MemoryVerdict {
 
 /// Evaluates one run. `evidence.relief` is when the memory was raised.
 pub(super) fn evaluate(evidence: &DrillEvidence, observed: &MemoryEvidence) -> DrillVerdict {
-    let (mut verdict, journal, raised_at) =
-        (verdict::evaluate_drill(evidence), &evidence.journal, evidence.relieved_at);
+    let mut verdict = verdict::evaluate_drill(evidence);
+    let journal = &evidence.journal;
+    let raised_at = evidence.relieved_at;
     let is_right = |incident: &DrillIncident| {
         let killed_there = observed.kills.iter().any(|kill| incident.root_scope.as_deref() == Some(kill.node.name()));
         killed_there && incident.root.as_deref().is_some_and(|root| ROOT_CAUSES.contains(&root))

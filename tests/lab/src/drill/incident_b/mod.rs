@@ -86,7 +86,8 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
 
     let (victim, bystander) = choose_victim(stage)?;
     let api_of = |node: LabNode| KubeApiClient::new(lab.layout(), node.api_address()).map_err(LabError::from);
-    let (api, operator) = (api_of(victim)?, MonitoringOperator::default());
+    let api = api_of(victim)?;
+    let operator = MonitoringOperator::default();
     let mut monitor = OomMonitor { api: api_of(bystander)?, kills, ready_changes: Vec::new(), polled_at: 0 };
     let first_fault = now_ms();
     stage.timeline.set_first_fault(first_fault);

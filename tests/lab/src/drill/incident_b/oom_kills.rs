@@ -54,7 +54,9 @@ impl OomKillLog {
 /// Parses the kills in complete OOM reports. The columns of the task table differ between kernels, so its heading is
 /// parsed.
 fn parse_kills(node: LabNode, log: &str) -> Vec<OomKill> {
-    let (mut kills, mut heading, mut used) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut kills = Vec::new();
+    let mut heading = Vec::new();
+    let mut used = BTreeMap::new();
     for (time, message) in log.lines().filter_map(kmsg::split_record) {
         if let Some((_, row)) = message.strip_prefix('[').and_then(|row| row.split_once(']')) {
             let row: Vec<&str> = row.split_whitespace().collect();
