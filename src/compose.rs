@@ -65,7 +65,6 @@ fn validate_allowed_playbook(walk: &YamlReader<'_>, allowed: &AllowedPlaybook, p
 }
 
 /// The engine's settings from a configuration and its playbooks.
-#[must_use]
 pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = |cluster: &ClusterConfig| ClusterSettings {
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
@@ -129,7 +128,6 @@ fn has_act_token(cluster: &ClusterConfig) -> bool {
 }
 
 /// Returns warnings about a valid configuration and its playbooks. Reads their directories.
-#[must_use]
 pub fn config_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let mut warnings = not_allowed_warnings(config, playbooks);
     warnings.extend(playbooks.iter().filter_map(playbook::deprecation_warning));
@@ -142,7 +140,6 @@ pub fn config_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
 
 /// Returns a warning, with reason and remedy, for each listed playbook that defib will not run automatically. These are
 /// not errors, because an older version may have accepted them.
-#[must_use]
 pub fn not_allowed_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let for_cluster =
         |cluster| not_allowed_in_cluster(cluster, playbooks).map(move |text| format!("{}: {text}", cluster.name));
@@ -180,7 +177,6 @@ pub fn superseded_warnings(playbooks: &[Playbook]) -> impl Iterator<Item = Strin
 
 /// Suggests corrected `arm` and `arm-unproven` lists for each cluster with a playbook that will not run. Ignores a
 /// missing token, because the lists are correct in that case.
-#[must_use]
 pub fn allowlist_corrections(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let correction = |cluster: &ClusterConfig| {
         let mut arm = Vec::new();
@@ -205,7 +201,6 @@ pub fn allowlist_corrections(config: &Config, playbooks: &[Playbook]) -> Vec<Str
 }
 
 /// Describes a configured cluster, without its playbooks.
-#[must_use]
 pub(crate) fn cluster_info(cluster: &ClusterConfig, multi_cluster: bool) -> WatchedCluster {
     WatchedCluster {
         name: cluster.name.clone(),

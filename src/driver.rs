@@ -50,7 +50,6 @@ pub struct EngineDriver<P> {
 
 impl<P: EnginePorts> EngineDriver<P> {
     /// Starts from the settings and from the state that an earlier process left.
-    #[must_use]
     pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: P) -> EngineDriver<P> {
         EngineDriver { fleet: FleetEngine::restore(settings, saved, now), ports }
     }
@@ -109,7 +108,6 @@ impl<P: EnginePorts> EngineDriver<P> {
     }
 
     /// The engine's status of a cluster.
-    #[must_use]
     pub fn status(&self, cluster: &ClusterId) -> Option<&ClusterStatus> {
         self.fleet.status(cluster)
     }

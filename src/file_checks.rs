@@ -37,7 +37,6 @@ pub struct ConfigFileProblem {
 
 impl ConfigFileProblem {
     /// Whether both are the same problem, wherever the configuration names the file.
-    #[must_use]
     pub fn is_same_problem(&self, other: &ConfigFileProblem) -> bool {
         (&self.purpose, &self.message) == (&other.purpose, &other.message)
     }
@@ -52,7 +51,6 @@ impl fmt::Display for ConfigFileProblem {
 
 /// Checks the files of cluster credentials, `metrics-listen`, receivers and hypervisors, and the kubeconfigs from which
 /// users' kubeconfigs are generated.
-#[must_use]
 pub fn check_config_files(config: &Config) -> Vec<ConfigFileProblem> {
     let fault =
         |cluster: &ClusterConfig, purpose: &str, path: &Path, fault: &dyn std::error::Error| ConfigFileProblem {

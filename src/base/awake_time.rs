@@ -84,25 +84,21 @@ pub struct AwakeInstant(Duration);
 pub struct TimeoutError;
 
 impl AwakeInstant {
-    #[must_use]
     pub fn now() -> AwakeInstant {
         sample_clock(|_| ())
     }
 
     /// Returns the time since this instant. Exact only if all waiting since then went through this module.
-    #[must_use]
     pub fn elapsed(self) -> Duration {
         AwakeInstant::now().saturating_duration_since(self)
     }
 
     /// The time between the two; zero if `earlier` is later.
-    #[must_use]
     pub fn saturating_duration_since(self, earlier: AwakeInstant) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns the instant `duration` earlier, or `None` if that precedes the clock's origin.
-    #[must_use]
     pub fn checked_sub(self, duration: Duration) -> Option<AwakeInstant> {
         self.0.checked_sub(duration).map(AwakeInstant)
     }

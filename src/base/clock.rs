@@ -18,7 +18,6 @@ pub struct BootTime {
 impl BootTime {
     /// Returns the time since `earlier`, or `None` if the machine has rebooted since. Zero if the uptime went
     /// backwards.
-    #[must_use]
     pub fn duration_since(&self, earlier: &BootTime) -> Option<Duration> {
         (self.id == earlier.id).then(|| self.uptime.saturating_sub(earlier.uptime))
     }
@@ -26,7 +25,6 @@ impl BootTime {
 
 /// The machine's boot id and uptime, including sleep. They show how much time passed between two processes, even if the
 /// wall clock was changed. `None` if the kernel does not report them.
-#[must_use]
 pub fn current_boot_time() -> Option<BootTime> {
     static ID: OnceLock<Option<String>> = OnceLock::new();
     let read_id = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
@@ -57,21 +55,18 @@ impl SimulatedClockHandle {
 
 impl Clock {
     /// Starts counting. The origin is tick 0.
-    #[must_use]
     pub fn start() -> Clock {
         Clock { origin: Instant::now(), simulated: None }
     }
 
     /// Creates a simulated clock. It stays at tick 0, whose wall-clock time is `start_time`, until its
     /// [`SimulatedClockHandle`] is set. Leaks eight bytes: a process runs only one rehearsal.
-    #[must_use]
     pub fn simulated(start_time: UnixMs) -> (Clock, SimulatedClockHandle) {
         let handle = SimulatedClockHandle(Box::leak(Box::new(AtomicU64::new(0))));
         (Clock { origin: Instant::now(), simulated: Some((handle, start_time)) }, handle)
     }
 
     /// Milliseconds since the start; in a rehearsal, of virtual time.
-    #[must_use]
     pub fn tick(&self) -> MonotonicTime {
         if let Some((handle, _)) = self.simulated {
             return MonotonicTime(handle.0.load(Ordering::Relaxed));
@@ -80,7 +75,6 @@ impl Clock {
     }
 
     /// The monotonic and the wall-clock time.
-    #[must_use]
     pub fn now(&self) -> ClockReading {
         if let Some((_, start_time)) = self.simulated {
             let mono = self.tick();
@@ -91,7 +85,6 @@ impl Clock {
     }
 
     /// Converts a tick to an instant, for timers. Meaningless for a simulated clock.
-    #[must_use]
     pub fn to_instant(&self, tick: MonotonicTime) -> Instant {
         self.origin + Duration::from_millis(tick.0)
     }

@@ -76,7 +76,6 @@ pub fn decode_text(bytes: &[u8]) -> std::result::Result<String, String> {
 }
 
 /// Returns whether the character is invisible or looks like an ordinary space. Web pages contain such characters.
-#[must_use]
 pub fn is_invisible(character: char) -> bool {
     let is_format_char =
         matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}');
@@ -84,7 +83,6 @@ pub fn is_invisible(character: char) -> bool {
 }
 
 /// Whether the text has a value that SOPS encrypted.
-#[must_use]
 pub fn is_sops_encrypted(text: &str) -> bool {
     text.contains("ENC[AES256_GCM,")
 }
@@ -115,7 +113,6 @@ pub(crate) fn first_line(text: &str) -> Result<&str> {
 }
 
 /// Returns whether the file itself is unreadable, so that only systemd's copy from the start of this service is used.
-#[must_use]
 pub fn uses_startup_copy(path: &Path) -> bool {
     std::env::var_os("CREDENTIALS_DIRECTORY").is_some()
         && rustix::fs::access(path, rustix::fs::Access::READ_OK) == Err(rustix::io::Errno::ACCESS)

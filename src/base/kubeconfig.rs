@@ -24,7 +24,6 @@ pub struct KubeconfigContext<'n> {
 }
 
 /// Resolves the context with this name, or the current one. Missing parts are reported to `walk`, each with advice.
-#[must_use]
 pub fn resolve_context<'n>(
     walk: &YamlReader<'_>,
     root: &'n YamlNode,
@@ -89,7 +88,6 @@ fn find_redacted(context: &KubeconfigContext<'_>) -> Option<(&'static str, yaml:
 }
 
 /// Parses a boolean as Kubernetes YAML does; `None` if `text` is not one.
-#[must_use]
 pub fn parse_bool(text: &str) -> Option<bool> {
     // A boolean may be lowercase, uppercase or capitalized. Other mixtures are not booleans.
     let (first, rest) = text.split_at_checked(1)?;

@@ -67,7 +67,6 @@ pub fn parse_blocks(text: &[u8]) -> Result<Vec<PemBlock>, PemError> {
 }
 
 /// The labels of the blocks, each once.
-#[must_use]
 pub fn join_labels(blocks: &[PemBlock]) -> String {
     let mut labels: Vec<String> = blocks.iter().map(|block| sanitize_label(&block.label)).collect();
     labels.dedup();

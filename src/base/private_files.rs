@@ -38,13 +38,11 @@ pub fn chown_to_dir_owner(file: &File, path: &Path) -> io::Result<()> {
 }
 
 /// Returns the directory that contains `path`.
-#[must_use]
 pub fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Returns whether every user of this host may read the file; false if that cannot be determined.
-#[must_use]
 pub fn is_world_readable(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o004 != 0)
 }

@@ -12,7 +12,6 @@ use std::fmt::{self, Write};
 use std::io;
 
 /// The text with every invisible character escaped.
-#[must_use]
 pub fn escape_invisible(text: &str) -> Cow<'_, str> {
     if text.chars().all(is_printable) {
         return Cow::Borrowed(text);
@@ -27,13 +26,11 @@ pub fn escape_invisible(text: &str) -> Cow<'_, str> {
 
 /// Replaces backticks with apostrophes. In defib's own text, backticks mark commands and are rendered as code. So text
 /// from a cluster passes here before it becomes part of an observation.
-#[must_use]
 pub fn replace_backticks(text: &str) -> String {
     text.replace('`', "'")
 }
 
 /// Formats an error and its causes on one line, each once.
-#[must_use]
 pub fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -70,7 +70,6 @@ fn lock_failures() -> MutexGuard<'static, BTreeMap<u64, SubsystemFailure>> {
 }
 
 /// Returns the failed subsystems of this process that affect `cluster`.
-#[must_use]
 pub fn failures_for(cluster: &str) -> SubsystemHealth {
     SubsystemHealth {
         problems: lock_failures()
@@ -91,7 +90,6 @@ pub struct SubsystemHealthReporter {
 
 impl SubsystemHealthReporter {
     /// The subsystem counts as healthy until it reports a failure.
-    #[must_use]
     pub fn new(kind: SubsystemKind, name: &str) -> SubsystemHealthReporter {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         SubsystemHealthReporter { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), kind, name: name.to_owned() }

@@ -1,7 +1,6 @@
 //! An operator's name, as stored with their command: `root@ops1`.
 
 /// Returns the user's name, or the UID if it has none, with this machine's host name.
-#[must_use]
 pub fn user_at_host(uid: u32) -> String {
     let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let name = passwd.lines().find_map(|line| {

@@ -3,13 +3,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// `2026-11-23T01:02:03Z`; the epoch for earlier times.
-#[must_use]
 pub fn format_date_time(unix_ms: i64) -> String {
     humantime::format_rfc3339_seconds(system_time(unix_ms)).to_string()
 }
 
 /// `01:02:03Z`.
-#[must_use]
 pub fn format_time(unix_ms: i64) -> String {
     let formatted = format_date_time(unix_ms);
     formatted.split_once('T').map_or_else(|| formatted.clone(), |(_, time)| time.to_owned())

@@ -203,7 +203,6 @@ enum OutputFormat {
 }
 
 /// Runs the command in the arguments. If the output cannot be written, the result is an error.
-#[must_use]
 pub fn main() -> CliExit {
     let matches = help::with_grouped_help(CliArgs::command()).try_get_matches();
     let cli = match matches.and_then(|matches| CliArgs::from_arg_matches(&matches)) {

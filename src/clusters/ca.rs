@@ -124,13 +124,11 @@ impl CertificateAuthority {
     }
 
     /// The CA's certificate in PEM. Its servers are checked against it.
-    #[must_use]
     pub fn certificate_pem(&self) -> String {
         encode_pem("CERTIFICATE", &self.certificate)
     }
 
     /// Returns the CA's common name, or else its organization.
-    #[must_use]
     pub fn name(&self) -> Option<String> {
         common_name(&self.certificate).or_else(|| organizations(&self.certificate).into_iter().next())
     }

@@ -72,13 +72,11 @@ pub struct NodeClients {
 
 impl FleetClients {
     /// Builds the clients without opening files or connections.
-    #[must_use]
     pub fn new(clusters: &[ClusterConfig]) -> FleetClients {
         FleetClients::with_shared_hypervisors(clusters, &mut BTreeMap::new())
     }
 
     /// Like `new`, but shares hypervisor drivers with other clusters. `hypervisors` holds the drivers in use, by name.
-    #[must_use]
     pub fn with_shared_hypervisors(
         clusters: &[ClusterConfig],
         hypervisors: &mut BTreeMap<String, Arc<dyn HypervisorDriver>>,
@@ -101,26 +99,22 @@ impl FleetClients {
         self.clusters.values()
     }
 
-    #[must_use]
     pub fn address(&self, cluster: &str, node: &str) -> Option<IpAddr> {
         self.clusters.get(cluster)?.config.nodes.iter().find(|config| config.name == node).map(|config| config.address)
     }
 
     /// Returns the Talos client of a node.
-    #[must_use]
     pub fn talos(&self, cluster: &str, node: &str) -> Option<&TalosClient> {
         self.clusters.get(cluster)?.nodes.get(node)?.talos.as_deref()
     }
 
     /// Returns a cluster's etcd member clients with their node names. Empty without an etcd credential.
-    #[must_use]
     pub fn etcd_members(&self, cluster: &str) -> Vec<(String, Arc<EtcdMemberClient>)> {
         let nodes = self.clusters.get(cluster).into_iter().flat_map(|cluster| &cluster.nodes);
         nodes.filter_map(|(name, node)| Some((name.clone(), Arc::clone(node.member.as_ref()?)))).collect()
     }
 
     /// Returns a node's virtual machine. `None` if no hypervisor is configured.
-    #[must_use]
     pub fn vm(&self, cluster: &str, node: &str) -> Option<&dyn VmHandle> {
         self.clusters.get(cluster)?.nodes.get(node)?.vm.as_deref()
     }

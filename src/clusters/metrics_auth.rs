@@ -57,7 +57,6 @@ pub fn load_metrics_auth(listen: &MetricsListenerConfig) -> Result<MetricsAuth, 
 
 /// Returns why Prometheus cannot scrape the metrics now: a file is unusable, or the certificate is outside its validity
 /// period.
-#[must_use]
 pub fn check_metrics_auth(listen: &MetricsListenerConfig) -> Option<MetricsAuthError> {
     load_metrics_auth(listen).err().or_else(|| {
         let (file, key) = listen.tls_files.clone()?;

@@ -179,7 +179,6 @@ pub(crate) fn corruption_error(status: &EtcdStatus) -> Option<&str> {
 
 /// Returns the index of the best member for a snapshot: a voter that is neither corrupt nor too far behind. Prefers
 /// followers to the leader, then the highest applied index.
-#[must_use]
 pub fn select_source_member(members: &[&EtcdStatus]) -> Option<usize> {
     let is_eligible = |status: &EtcdStatus| !status.learner && corruption_error(status).is_none();
     let eligible = || members.iter().enumerate().filter(|(_, status)| is_eligible(status));

@@ -15,7 +15,6 @@ const MAX_CHANGES_LISTED: usize = 40;
 const MAX_VALUE_CHARS: usize = 60;
 
 /// Returns one line per difference: `clusters.prod.arm: not set → [restart-kubelet]`.
-#[must_use]
 pub fn list_changes(old: &Config, new: &Config) -> Vec<String> {
     let tree = |config: &Config| yaml::parse(&YamlReader::new(&config.file, &config.text));
     let mut lines = Vec::new();
@@ -53,7 +52,6 @@ pub fn check_reloadable(old: &Config, new: &Config) -> Result<(), YamlErrors> {
 
 impl ClusterConfig {
     /// Returns whether the nodes, addresses and ports are the same, in which case earlier observations remain valid.
-    #[must_use]
     pub fn has_same_addresses(&self, other: &ClusterConfig) -> bool {
         let machines = |cluster: &ClusterConfig| -> Vec<_> {
             cluster.nodes.iter().map(|node| (node.name.clone(), node.address)).collect()
@@ -63,7 +61,6 @@ impl ClusterConfig {
     }
 
     /// Returns whether both clusters are probed the same way. The allowed actions may differ.
-    #[must_use]
     pub fn has_same_probes(&self, other: &ClusterConfig) -> bool {
         let probe_settings = |cluster: &ClusterConfig| ClusterConfig {
             allowed_playbooks: Vec::new(),

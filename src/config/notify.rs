@@ -108,7 +108,6 @@ pub struct ReceiverConfig {
 impl ReceiverConfig {
     /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
     /// reachable through the proxy.
-    #[must_use]
     pub fn for_rehearsal(&self) -> Option<ReceiverConfig> {
         (!matches!(self.kind, ReceiverKind::Alertmanager | ReceiverKind::Heartbeat))
             .then(|| ReceiverConfig { proxy_host: None, ..self.clone() })
@@ -155,7 +154,6 @@ pub enum ReceiverKind {
 
 impl ReceiverKind {
     /// Returns the name used in the configuration file.
-    #[must_use]
     pub fn name(self) -> &'static str {
         RECEIVER_KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
     }

@@ -59,7 +59,6 @@ pub fn read_config_text(file: &Path) -> Result<String, YamlErrors> {
 /// Parses as much as possible of an invalid file. This is enough to find the journal, and through it the daemon, which
 /// still uses the last valid configuration. After a YAML syntax error, only the entries before the broken one are
 /// parsed.
-#[must_use]
 pub fn load_config_lenient(file: &Path) -> Option<Config> {
     let text = read_config_text(file).ok()?;
     let draft = ParsedConfig::new(file, &text);
@@ -99,7 +98,6 @@ pub struct AllowedPlaybook {
 
 impl<'a> ParsedConfig<'a> {
     /// Parses `text` as the contents of `file`.
-    #[must_use]
     pub fn new(file: &'a Path, text: &'a str) -> ParsedConfig<'a> {
         let walk = YamlReader::new(file, text);
         match parse_document(&walk, file, true) {

@@ -12,7 +12,6 @@ use super::keys::{self, KeySpec, ValueType};
 use super::thresholds;
 
 /// The schema, as JSON Schema 2020-12.
-#[must_use]
 pub fn config_schema() -> Value {
     let mut schema = object_schema(keys::TOP_LEVEL);
     if let Value::Object(schema) = &mut schema {

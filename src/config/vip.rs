@@ -37,7 +37,6 @@ pub enum VipAddress {
 
 impl VipConfig {
     /// The IP address with the port; `None` for a DNS name.
-    #[must_use]
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         match self.address {
             VipAddress::Socket(address) => Some(address),
@@ -46,13 +45,11 @@ impl VipConfig {
     }
 
     /// The IP address; `None` for a DNS name.
-    #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         self.socket_addr().map(|address| address.ip())
     }
 
     /// The IP address or the name, as a certificate must have it.
-    #[must_use]
     pub fn host(&self) -> String {
         match &self.address {
             VipAddress::Socket(address) => address.ip().to_string(),
@@ -60,7 +57,6 @@ impl VipConfig {
         }
     }
 
-    #[must_use]
     pub fn port(&self) -> u16 {
         match self.address {
             VipAddress::Socket(address) => address.port(),

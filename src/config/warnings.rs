@@ -7,7 +7,6 @@ use super::{ClusterConfig, Config, NodeConfig, VipConfig};
 
 impl Config {
     /// Returns the warnings, each with advice on how to fix it.
-    #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let mut messages = Vec::new();
         for cluster in &self.clusters {

@@ -126,7 +126,6 @@ pub struct RehearsalResult {
 }
 
 /// The time of a record, from the first cue; `None` before it.
-#[must_use]
 pub fn since_first_cue(at: UnixMs) -> Option<Duration> {
     let first = START_TIME.after(QUIET_PERIOD);
     (at >= first).then(|| at.since(first))
@@ -280,7 +279,6 @@ fn prevention_step(story: &Scenario, nodes: &[NodeName], steps: impl Fn(&Finding
 
 /// Simulates the same story and seed without defib. Returns the availability transitions and the duration as in
 /// [`RehearsalResult`], with the same end conditions as a rehearsal.
-#[must_use]
 pub fn simulate_baseline(story: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
     let mut model = story.build_model(seed);
     let mut progress = RehearsalProgress::with_speed(story.clone(), None);

@@ -74,7 +74,6 @@ pub struct RecordDiff {
 }
 
 /// The settings of a recording, with these playbooks.
-#[must_use]
 pub fn recorded_settings(header: &RecordingHeader, playbooks: Vec<Playbook>) -> FleetSettings {
     FleetSettings {
         mode: header.mode,
@@ -89,7 +88,6 @@ pub fn recorded_settings(header: &RecordingHeader, playbooks: Vec<Playbook>) -> 
 
 /// Replays the recording with the `changed` settings. The recording does not say why an action was not taken, because a
 /// waiting playbook writes no record, so a second engine with the `recorded` settings determines that.
-#[must_use]
 pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed: &FleetSettings) -> ReplayResult {
     let header = &recording.header;
     let turns = group_by_turn(&recording.lines);

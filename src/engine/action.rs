@@ -199,7 +199,6 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
 ];
 
 /// Looks up an action by its public name.
-#[must_use]
 pub fn find_action_spec(name: &str) -> Option<&'static ActionSpec> {
     ACTION_SPECS.iter().find(|spec| spec.name == name)
 }
@@ -219,7 +218,6 @@ impl RebootMode {
     }
 
     /// Returns the name used in playbooks.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             RebootMode::Default => "default",
@@ -255,7 +253,6 @@ pub const PRIORITY_CPU_UNITS: u64 = 1_024;
 
 impl VmOperation {
     /// Returns the action's public name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             VmOperation::Start => "start-vm",
@@ -280,7 +277,6 @@ impl RestartableService {
     }
 
     /// Returns the Talos service ID.
-    #[must_use]
     pub fn id(self) -> &'static str {
         match self {
             RestartableService::Kubelet => "kubelet",
@@ -304,7 +300,6 @@ impl RestartableContainer {
     }
 
     /// Returns the container's name within its pod.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             RestartableContainer::KubeApiserver => "kube-apiserver",
@@ -334,7 +329,6 @@ impl ActionClass {
         [ActionClass::Harmless, ActionClass::Service, ActionClass::Data, ActionClass::Disruptive, ActionClass::Erasing];
 
     /// Returns the public name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             ActionClass::Harmless => "harmless",
@@ -345,7 +339,6 @@ impl ActionClass {
         }
     }
 
-    #[must_use]
     pub fn from_name(name: &str) -> Option<ActionClass> {
         ActionClass::ALL.into_iter().find(|class| class.name() == name)
     }
@@ -361,7 +354,6 @@ impl fmt::Display for ActionClass {
 pub const MIN_RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Action {
-    #[must_use]
     pub fn class(&self) -> ActionClass {
         match self {
             Action::CollectEvidence => ActionClass::Harmless,
@@ -378,7 +370,6 @@ impl Action {
 
     /// Whether the action can stop or pause the node's etcd member. On Talos etcd is not a static pod, so a restart of
     /// the kubelet or of a container cannot.
-    #[must_use]
     pub fn takes_etcd_down(&self) -> bool {
         match self {
             Action::RebootNode { .. } | Action::ReplaceMember { .. } | Action::ReclaimSpace { .. } => true,
@@ -389,7 +380,6 @@ impl Action {
 
     /// Describes the effect for an operator who must decide whether to veto the action. `None` if the name is
     /// self-explanatory.
-    #[must_use]
     pub fn effect_description(&self) -> Option<&'static str> {
         match self {
             Action::Vm { operation: VmOperation::Reset, .. } => {
@@ -403,7 +393,6 @@ impl Action {
     }
 
     /// Whether the action boots the machine. If so, verification also checks the boot time.
-    #[must_use]
     pub fn boots_machine(&self) -> bool {
         match self {
             Action::RebootNode { .. } | Action::ReplaceMember { .. } => true,
@@ -413,7 +402,6 @@ impl Action {
     }
 
     /// Whether the action stops the node's API server.
-    #[must_use]
     pub fn takes_apiserver_down(&self) -> bool {
         let apiserver = RestartableContainer::KubeApiserver;
         match self {
@@ -427,7 +415,6 @@ impl Action {
 
     /// Whether the node releases the VIP if it holds it. The Talos VIP is released when the kubelet stops. The kube-vip
     /// VIP is released when its container stops, or the API server through which it renews its lease.
-    #[must_use]
     pub fn takes_vip_down(&self) -> bool {
         match self {
             Action::CollectEvidence
@@ -442,7 +429,6 @@ impl Action {
         }
     }
 
-    #[must_use]
     pub fn deadline(&self) -> Duration {
         match self {
             Action::CollectEvidence => Duration::from_secs(10),
@@ -459,7 +445,6 @@ impl Action {
 
     /// Returns how long to wait for the action to finish. Talos completes a restart only while the caller waits, so
     /// restarts get at least [`MIN_RESTART_TIMEOUT`].
-    #[must_use]
     pub fn response_timeout(&self) -> Duration {
         match self {
             Action::RestartService { .. } | Action::RestartContainer { .. } => self.deadline().max(MIN_RESTART_TIMEOUT),
@@ -469,7 +454,6 @@ impl Action {
 
     /// Returns the minimum time from the end of the action until its effect can be expected. A shorter verification
     /// always fails.
-    #[must_use]
     pub fn settle_time(&self) -> Duration {
         match self {
             Action::CollectEvidence => Duration::ZERO,

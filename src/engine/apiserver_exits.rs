@@ -52,7 +52,6 @@ impl ApiserverExits {
     }
 
     /// Returns a node's last API server exit and its age. `pod_since` is when the current pod first appeared.
-    #[must_use]
     pub fn last_exit(
         &self,
         node: &NodeName,

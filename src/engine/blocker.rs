@@ -19,7 +19,6 @@ pub struct CheckResults {
 
 impl CheckResults {
     /// Returns each check that passed, with its rendered message.
-    #[must_use]
     pub fn passed_messages(&self) -> Vec<(&'static str, String)> {
         self.passed.iter().map(|(check, reason)| (*check, reason.to_string())).collect()
     }
@@ -89,7 +88,6 @@ pub enum UnblockCondition {
 
 impl UnblockCondition {
     /// Describes the condition as of `now`.
-    #[must_use]
     pub fn describe(&self, now: MonotonicTime) -> String {
         match self {
             UnblockCondition::At(time) => format!("for another {}", HumanDuration(time.since(now))),

@@ -55,7 +55,6 @@ pub enum OperatorAction {
 
 impl OperatorAction {
     /// Returns the cluster that the command is for, or `None` for all clusters.
-    #[must_use]
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
             OperatorAction::Pause { cluster, .. } | OperatorAction::Resume { cluster } => cluster.as_ref(),
@@ -150,7 +149,6 @@ pub struct RecoveryPlan {
 
 impl RecoveryPlan {
     /// Whether the plan would run: no check blocks it.
-    #[must_use]
     pub fn would_run(&self) -> bool {
         self.check_results.blockers.is_empty()
     }

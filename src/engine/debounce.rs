@@ -18,7 +18,6 @@ pub struct DebounceTiming {
 
 impl DebounceTiming {
     /// Both times in milliseconds.
-    #[must_use]
     pub const fn from_millis(open_after: u64, close_after: u64) -> DebounceTiming {
         DebounceTiming {
             open_after: Duration::from_millis(open_after),
@@ -102,31 +101,26 @@ impl Debouncer {
     }
 
     /// Since when it is open.
-    #[must_use]
     pub fn open_since(&self) -> Option<MonotonicTime> {
         self.open_since
     }
 
     /// Since when it is open, without unknown time. A playbook's `for` counts from here.
-    #[must_use]
     pub fn confirmed_since(&self) -> Option<MonotonicTime> {
         self.confirmed_since
     }
 
     /// Since when the condition is present while the finding is not open yet.
-    #[must_use]
     pub fn pending_since(&self) -> Option<MonotonicTime> {
         if self.open_since.is_none() { self.differs_since } else { None }
     }
 
     /// Since when the condition is absent while the finding is still open.
-    #[must_use]
     pub fn clear_since(&self) -> Option<MonotonicTime> {
         if self.open_since.is_some() { self.differs_since } else { None }
     }
 
     /// Returns when the current delay ends if the verdict stays the same.
-    #[must_use]
     pub fn wake_at(&self, timing: DebounceTiming) -> Option<MonotonicTime> {
         let wait = if self.open_since.is_some() { timing.close_after } else { timing.open_after };
         self.differs_since.map(|since| since + wait)

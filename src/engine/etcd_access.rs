@@ -40,7 +40,6 @@ impl EtcdAccessFailures {
 
     /// Returns how long ago a node's API server last failed to use a working etcd. `None` if the failure was too short,
     /// or the API server has worked since.
-    #[must_use]
     pub fn last_failure_age(&self, node: &NodeName, now: MonotonicTime) -> Option<Duration> {
         let (since, until) = self.0.get(node)?;
         let age = now.since(*until);

@@ -69,7 +69,6 @@ pub struct PollOutput {
 
 impl PollOutput {
     /// Whether there is nothing to do.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         let nothing_to_do = self.batch.is_none() && self.probes.is_empty() && self.steps.is_empty();
         nothing_to_do && self.replies.is_empty() && self.route.is_none() && !self.status_changed
@@ -101,28 +100,23 @@ impl StepPermit {
         StepPermit { id, cluster, node, action, start_before: now + PERMIT_VALIDITY }
     }
 
-    #[must_use]
     pub fn id(&self) -> &StepId {
         &self.id
     }
 
-    #[must_use]
     pub fn cluster(&self) -> &ClusterId {
         &self.cluster
     }
 
-    #[must_use]
     pub fn node(&self) -> &NodeName {
         &self.node
     }
 
-    #[must_use]
     pub fn action(&self) -> &Action {
         &self.action
     }
 
     /// The step must not start at or after this time.
-    #[must_use]
     pub fn start_before(&self) -> MonotonicTime {
         self.start_before
     }

@@ -23,7 +23,6 @@ pub enum Severity {
 
 impl Severity {
     /// The public name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Severity::Outage => "outage",
@@ -34,7 +33,6 @@ impl Severity {
     }
 
     /// Whether something is already lost, not only at risk: an outage or a degraded node.
-    #[must_use]
     pub fn is_failure(self) -> bool {
         matches!(self, Severity::Outage | Severity::Degraded(_))
     }
@@ -72,7 +70,6 @@ impl StackLayer {
 
     /// Returns the probe that shows whether the layer works. Without it the layer is not monitored. Other probes may be
     /// missing from a healthy layer: on kubeadm nothing reports containers, and a ready API server works.
-    #[must_use]
     pub fn primary_probe(self) -> ProbeKind {
         match self {
             StackLayer::Observer => ProbeKind::Credentials,
@@ -85,7 +82,6 @@ impl StackLayer {
     }
 
     /// The public name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             StackLayer::Observer => "observer",
@@ -116,7 +112,6 @@ pub enum FindingSubject {
 
 impl FindingSubject {
     /// The node's name, if the finding is about a node.
-    #[must_use]
     pub fn node(&self) -> Option<&NodeName> {
         match self {
             FindingSubject::Cluster => None,
@@ -189,19 +184,16 @@ pub struct CausalFlags {
 
 impl RuleVerdict {
     /// The condition is present, with this evidence.
-    #[must_use]
     pub fn raised(text: String) -> RuleVerdict {
         RuleVerdict::Raised(Evidence { text, ..Evidence::default() })
     }
 
     /// Sets how long ago the condition began.
-    #[must_use]
     pub fn with_onset_age(self, age: Duration) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.onset_age = age)
     }
 
     /// Sets how long ago the condition last occurred, according to a log line. The onset is no later than that.
-    #[must_use]
     pub fn with_last_occurrence(self, age: Duration) -> RuleVerdict {
         self.map_evidence(|evidence| {
             (evidence.onset_age, evidence.acute_age) = (evidence.onset_age.max(age), Some(age))
@@ -209,25 +201,21 @@ impl RuleVerdict {
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
-    #[must_use]
     pub fn with_severe(self, value: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.acute_age = value.then_some(Duration::ZERO).or(evidence.acute_age))
     }
 
     /// See [`CausalFlags::minor`].
-    #[must_use]
     pub fn with_minor(self, value: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_flags.minor = value)
     }
 
     /// See [`CausalFlags::self_explained`].
-    #[must_use]
     pub fn with_self_explained(self, value: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_flags.self_explained = value)
     }
 
     /// See [`CausalFlags::leader_fault`].
-    #[must_use]
     pub fn with_leader_fault(self, value: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_flags.leader_fault = value)
     }

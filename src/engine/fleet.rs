@@ -49,7 +49,6 @@ pub struct FleetEngine {
 
 impl FleetEngine {
     /// Starts from the settings and from what an earlier process left in the journal.
-    #[must_use]
     pub fn restore(settings: &FleetSettings, saved: &SavedState, now: ClockReading) -> FleetEngine {
         let playbooks = shared_playbooks(settings);
         let new_cluster = |id: &ClusterId| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, now));
@@ -259,7 +258,6 @@ impl FleetEngine {
     }
 
     /// When to call again if nothing happens before.
-    #[must_use]
     pub fn wake_at(&self) -> Option<MonotonicTime> {
         if self.replies.is_empty() {
             self.slots.wake_queue.first().map(|(wake_at, _)| *wake_at)
@@ -269,7 +267,6 @@ impl FleetEngine {
     }
 
     /// Returns the status of one cluster, or `None` if it is not configured.
-    #[must_use]
     pub fn status(&self, id: &ClusterId) -> Option<&ClusterStatus> {
         self.slots.find(id).map(|index| self.slots.clusters[index].status())
     }

@@ -127,7 +127,6 @@ pub struct SuspectStep<'a> {
 
 impl IncidentTracker {
     /// Starts with the number after the last one that was ever used, and with the incidents that were open.
-    #[must_use]
     pub fn restore(last_number: u64, inherited: Vec<OpenIncident>) -> IncidentTracker {
         IncidentTracker { inherited, last_number, ..IncidentTracker::default() }
     }
@@ -153,7 +152,6 @@ impl IncidentTracker {
     }
 
     /// The open incidents, the oldest first.
-    #[must_use]
     pub fn open_incidents(&self) -> Vec<Incident> {
         let mut open: Vec<_> =
             self.tracked.iter().filter(|tracked| tracked.is_open()).map(|tracked| tracked.current.clone()).collect();
@@ -162,7 +160,6 @@ impl IncidentTracker {
     }
 
     /// How many outages ended in the last ten minutes.
-    #[must_use]
     pub fn recent_outage_count(&self, now: MonotonicTime) -> u32 {
         let ended_outages = |tracked: &TrackedIncident| {
             let outages = tracked.history.iter().filter(|(key, history)| {
@@ -177,7 +174,6 @@ impl IncidentTracker {
     }
 
     /// When the next change will have lasted long enough to be written.
-    #[must_use]
     pub fn wake_at(&self) -> Option<MonotonicTime> {
         self.tracked.iter().filter_map(|tracked| tracked.dirty_since).min().map(|since| since + WRITE_DELAY)
     }

@@ -61,7 +61,6 @@ pub enum RunEffect {
 
 impl RunEffect {
     /// The effect of a run, from its end and from whether it left a finding open.
-    #[must_use]
     pub fn from_run_end(end: RunOutcome, left_open: bool) -> RunEffect {
         match end {
             RunOutcome::Recurred => RunEffect::Recurred,
@@ -84,7 +83,6 @@ pub struct UnconfirmedRestart {
 
 impl UnconfirmedRestart {
     /// Creates the entry for an action that is being reserved; `None` if the action restarts no service.
-    #[must_use]
     pub fn from_action(action: &Action) -> Option<UnconfirmedRestart> {
         match action {
             Action::RestartService { service, .. } => {
@@ -201,7 +199,6 @@ pub struct WindowUsage {
 
 impl WindowUsage {
     /// Computes the usage from the ages of runs.
-    #[must_use]
     pub fn from_ages(ages: impl Iterator<Item = Duration>, limit: RateLimit) -> WindowUsage {
         let window = SlidingWindow::from_ages(ages.filter(|age| *age < limit.window).collect(), limit);
         WindowUsage { runs: window.used, full_for: window.full_for }
@@ -229,7 +226,6 @@ pub struct LimitUsage {
 
 impl LimitUsage {
     /// How many more runs are possible.
-    #[must_use]
     pub fn remaining(&self) -> u32 {
         if self.exhausted { 0 } else { self.max_runs.saturating_sub(self.used) }
     }
@@ -261,7 +257,6 @@ pub const EXHAUSTION_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
 impl ActionLedger {
     /// How long ago a playbook's newest run on a node was reserved; `None`: there is no run that is still remembered.
-    #[must_use]
     pub fn last_run_age(
         &self,
         cluster: &ClusterId,
@@ -276,7 +271,6 @@ impl ActionLedger {
     }
 
     /// Opens the ledger with the reservations of earlier processes and the operators' acknowledgements.
-    #[must_use]
     pub fn open(rows: Vec<Reservation>, acks: &[TimestampedRow<PlaybookAck>], now: ClockReading) -> ActionLedger {
         let to_entry = |saved: Reservation| LedgerEntry {
             age: MonotonicAge::inherited(saved.age, saved.at, now),
@@ -362,7 +356,6 @@ impl ActionLedger {
 
     /// How long ago a playbook's newest run without success on this node was reserved. `None` if that was long ago, or
     /// if an operator has acknowledged anything on the node since.
-    #[must_use]
     pub fn last_failure_age(
         &self,
         cluster: &ClusterId,
@@ -382,7 +375,6 @@ impl ActionLedger {
 
     /// Returns the run that delays a playbook on this node, and the remaining wait. That run used the same playbook or
     /// the same step, and did not help, or its finding recurred. An operator's acknowledgement ends the wait.
-    #[must_use]
     pub fn ineffective_run_backoff(
         &self,
         cluster: &ClusterId,
@@ -420,14 +412,12 @@ impl ActionLedger {
 
     /// Returns the timestamp for a reservation made at `now`. It is never earlier than the monotonic clock allows, so
     /// the reservation does not look old to a later process if the wall clock was set back.
-    #[must_use]
     pub fn timestamp(&self, now: ClockReading) -> UnixMs {
         now.wall.max(self.opened_at.wall.after(now.mono.since(self.opened_at.mono)))
     }
 
     /// How long ago an earlier process last reserved a step of this class or a worse one in this cluster, for a run
     /// that has no end in the journal. A playbook that `repairs` such a run does not wait for it.
-    #[must_use]
     pub fn unverified_step_age(
         &self,
         cluster: &ClusterId,
@@ -451,7 +441,6 @@ impl ActionLedger {
 
     /// Whether the playbook ran [`EXHAUSTION_RUNS`] times within some span of [`EXHAUSTION_WINDOW`] since the last
     /// acknowledgement. It then stays exhausted until an operator acknowledges it or the runs are forgotten.
-    #[must_use]
     pub fn is_exhausted(&self, cluster: &ClusterId, node: &NodeName, playbook: &str, now: ClockReading) -> bool {
         let counts = |row: &&LedgerEntry| {
             let entry = &row.reservation;
@@ -483,7 +472,6 @@ impl ActionLedger {
     }
 
     /// Checks whether the limits allow one more run.
-    #[must_use]
     pub fn check_budget(&self, request: &BudgetRequest<'_>, now: ClockReading) -> BudgetStatus {
         let BudgetRequest { cluster, node, playbook, limits, step, disruption_limits: caps, fleet_usage } = *request;
         let on_node = |row: &&LedgerEntry| row.reservation.node == *node;

@@ -38,7 +38,6 @@ pub struct MaintenanceWindow {
 
 impl MaintenanceWindow {
     /// Returns how long the window still lasts, or `None` if it is not active.
-    #[must_use]
     pub fn remaining(&self, wall: UnixMs) -> Option<Duration> {
         // Clamped so that no sum below can overflow.
         let now_ms = wall.0.clamp(i64::MIN / 2, i64::MAX / 2);

@@ -98,19 +98,16 @@ impl EtcdMembership {
     }
 
     /// What a node's member last reported about itself.
-    #[must_use]
     pub fn last_report(&self, node: &NodeName) -> Option<MemberReport> {
         self.reports.get(node).copied()
     }
 
     /// The last known ID of a node's member.
-    #[must_use]
     pub fn member_id(&self, node: &NodeName) -> Option<u64> {
         Some(self.last_report(node)?.id)
     }
 
     /// When the member list last changed, as far as defib saw it.
-    #[must_use]
     pub fn changed_at(&self) -> Option<MonotonicTime> {
         self.changed_at
     }

@@ -66,7 +66,6 @@ pub enum ProbeTarget {
 
 impl ProbeTarget {
     /// The cluster to which this target belongs; `None` for a network check address, which concerns all clusters.
-    #[must_use]
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
             ProbeTarget::Node(cluster, _) | ProbeTarget::Vip(cluster) | ProbeTarget::Local(cluster) => Some(cluster),
@@ -75,7 +74,6 @@ impl ProbeTarget {
     }
 
     /// The node's name; `None`: the target is not a node.
-    #[must_use]
     pub fn node(&self) -> Option<&NodeName> {
         match self {
             ProbeTarget::Node(_, node) => Some(node),
@@ -143,7 +141,6 @@ pub enum ProbeOutcome {
 
 impl ProbeOutcome {
     /// Whether anything at the target responded, at least its kernel.
-    #[must_use]
     pub fn has_responded(&self) -> bool {
         match self {
             ProbeOutcome::Healthy(_)
@@ -226,7 +223,6 @@ pub enum ProbeFailure {
 
 impl ProbeFailure {
     /// A stable short name, for the labels of metrics and for scenarios.
-    #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
             ProbeFailure::Refused => "refused",
@@ -244,20 +240,17 @@ impl ProbeFailure {
     }
 
     /// Whether the machine's kernel responded, even if no process did.
-    #[must_use]
     pub fn proves_machine_up(&self) -> bool {
         !matches!(self, ProbeFailure::Unreachable | ProbeFailure::Timeout(TimeoutStage::Connect))
     }
 
     /// Whether the process certainly does not run: its port is closed.
-    #[must_use]
     pub fn proves_process_down(&self) -> bool {
         matches!(self, ProbeFailure::Refused)
     }
 
     /// Whether a server responded, but the response does not show the state of the target: an untrusted certificate, a
     /// rejected request, another protocol. The cause may be defib itself or something in between.
-    #[must_use]
     pub fn is_inconclusive(&self) -> bool {
         match self {
             ProbeFailure::Tls { .. }
@@ -270,7 +263,6 @@ impl ProbeFailure {
     }
 
     /// Whether the kernel accepted the connection and the process did not respond.
-    #[must_use]
     pub fn is_unresponsive(&self) -> bool {
         matches!(self, ProbeFailure::Timeout(TimeoutStage::Handshake | TimeoutStage::Response))
     }
@@ -306,7 +298,6 @@ pub struct TalosServices {
 
 impl TalosServices {
     /// The service with this ID.
-    #[must_use]
     pub fn service(&self, id: &str) -> Option<&TalosService> {
         self.services.iter().find(|service| service.id == id)
     }
@@ -331,27 +322,23 @@ pub struct TalosService {
 
 impl TalosService {
     /// Whether Talos runs it.
-    #[must_use]
     pub fn is_running(&self) -> bool {
         self.state == "Running"
     }
 
     /// Whether it has crashed, and Talos starts it again in a moment. `Waiting` also stands for a service that waits
     /// for another one before its first start.
-    #[must_use]
     pub fn has_crashed(&self) -> bool {
         self.state == "Waiting"
             && ["Error running ", "Runner "].iter().any(|prefix| self.last_event.starts_with(prefix))
     }
 
     /// Whether it has crashed, or could not be started. If not, it was stopped, or waits for something.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.has_crashed() || self.state == "Failed"
     }
 
     /// Whether it has exited and Talos does not restart it.
-    #[must_use]
     pub fn is_stopped(&self) -> bool {
         matches!(self.state.as_str(), "Finished" | "Failed")
     }
@@ -380,14 +367,12 @@ pub const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 pub const SCHEDULER: &str = "kube-scheduler";
 
 /// Whether any container of the API server runs.
-#[must_use]
 pub fn is_apiserver_running(containers: &[PodContainer]) -> bool {
     containers.iter().any(|container| container.name == APISERVER && container.running)
 }
 
 /// Whether the API server runs, and no container of another API server pod has exited. While an old pod holds the port,
 /// the new one exits at every start.
-#[must_use]
 pub fn is_sole_apiserver_running(containers: &[PodContainer]) -> bool {
     let apiservers = || containers.iter().filter(|container| container.name == APISERVER);
     apiservers()

@@ -39,7 +39,6 @@ pub enum PauseKind {
 
 impl PauseKind {
     /// The public name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             PauseKind::Command => "command",

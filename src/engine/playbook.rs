@@ -41,45 +41,38 @@ pub struct Playbook {
 
 impl Playbook {
     /// Returns the risk class of the riskiest step.
-    #[must_use]
     pub fn class(&self) -> ActionClass {
         self.steps.iter().map(Action::class).max().unwrap_or(ActionClass::Harmless)
     }
 
     /// Returns the one step that may cause harm; `None` if no step changes anything.
-    #[must_use]
     pub fn mutating_step(&self) -> Option<&Action> {
         self.steps.iter().find(|step| step.class() > ActionClass::Harmless)
     }
 
     /// Whether no step changes anything. Then it has no limits, there is nothing to verify, and it runs once on a node
     /// while its finding is open.
-    #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.class() == ActionClass::Harmless
     }
 
     /// Whether it changes a virtual machine through the hypervisor.
-    #[must_use]
     pub fn uses_hypervisor(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Action::Vm { .. }))
     }
 
     /// Whether it changes only a VM's CPU share. Then it interrupts nothing, and no other run waits for it.
-    #[must_use]
     pub fn only_raises_cpu_share(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::Vm { operation: VmOperation::Prioritise, .. }))
     }
 
     /// Whether it does no more than start a service that has stopped.
-    #[must_use]
     pub fn only_starts_service(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::StartService { .. }))
     }
 
     /// Whether it erases a machine's data. Then only an operator can start it, and must name the playbook and the node.
     /// It can never be allowed to run by itself, and belongs to no escalation.
-    #[must_use]
     pub fn is_manual_only(&self) -> bool {
         self.class() >= ActionClass::Erasing
     }
@@ -121,7 +114,6 @@ impl Verification {
 
     /// The longest time from the end of the last step until the result is known. A finding that closes at the last
     /// moment must stay closed, too.
-    #[must_use]
     pub fn max_duration(&self) -> Duration {
         self.within + self.steady_for
     }
@@ -132,7 +124,6 @@ impl Verification {
     }
 
     /// Returns the titles of those findings, quoted.
-    #[must_use]
     pub fn describe(&self, node: &NodeName) -> String {
         let quoted = |rule: &&DiagnosisRule| format!("\"{}\"", rule.render_title(&[node]));
         self.cleared.iter().map(quoted).collect::<Vec<_>>().join(" and ")

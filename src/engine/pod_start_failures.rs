@@ -43,7 +43,6 @@ impl PodStartFailures {
 
     /// Why a node's kubelet does not run the pod, and how long ago it last logged the reason. `None`: it logged none,
     /// or too long ago.
-    #[must_use]
     pub fn get(&self, node: &NodeName, now: MonotonicTime) -> Option<(&PodStartFailure, Duration)> {
         let (failure, read_at) = self.0.get(node)?;
         let age = failure.age + now.since(*read_at);

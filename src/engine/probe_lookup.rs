@@ -22,7 +22,6 @@ pub enum ProbeLookup<'a> {
 
 impl<'a> ProbeLookup<'a> {
     /// Returns the facts, if the target responded.
-    #[must_use]
     pub fn facts(self) -> Option<&'a ProbeData> {
         match self {
             ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(facts), .. }) => Some(facts),
@@ -31,7 +30,6 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether the target responded: with facts, or by rejecting defib's credential, which proves that it is running.
-    #[must_use]
     pub fn is_alive(self) -> bool {
         matches!(
             self,
@@ -43,7 +41,6 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether the port accepts connections while defib has no credential to query it.
-    #[must_use]
     pub fn is_listening(self) -> bool {
         matches!(
             self,
@@ -52,7 +49,6 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether anything at the target responded, at least its kernel.
-    #[must_use]
     pub fn has_responded(self) -> bool {
         matches!(self, ProbeLookup::Fresh(observation) if observation.outcome.has_responded())
     }
@@ -66,7 +62,6 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// The failure, if the target failed.
-    #[must_use]
     pub fn failure(self) -> Option<&'a ProbeFailure> {
         match self {
             ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unhealthy(failure), .. }) => Some(failure),
@@ -76,13 +71,11 @@ impl<'a> ProbeLookup<'a> {
 
     /// Whether the probe was proxied through the machine's Talos API. Talos waits for the proxied server, so a timeout
     /// does not mean that Talos itself hangs.
-    #[must_use]
     pub fn is_via_talos(self) -> bool {
         matches!(self, ProbeLookup::Fresh(Observation { path: ProbePath::Talos, .. }))
     }
 
     /// Returns why nothing is known about the target, or `None` if it responded or failed.
-    #[must_use]
     pub fn unknown_reason(self, probe: ProbeKind) -> Option<UnknownReason> {
         match self {
             ProbeLookup::NotConfigured => Some(UnknownReason::NotConfigured(probe)),
@@ -97,7 +90,6 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Returns why this probe has no facts: nothing is known, or the target failed.
-    #[must_use]
     pub fn no_facts_reason(self, probe: ProbeKind) -> UnknownReason {
         let failed = || self.failure().cloned().map(|failure| UnknownReason::Failed { probe, failure });
         let unexpected = || UnknownReason::MissingData(probe, reason!("answered with something else"));

@@ -25,7 +25,6 @@ pub enum PlaybookProof {
 
 impl PlaybookProof {
     /// Whether this is enough to allow the playbook under `arm`.
-    #[must_use]
     pub fn is_sufficient(self) -> bool {
         matches!(self, PlaybookProof::LabTested { .. } | PlaybookProof::Harmless)
     }
@@ -33,7 +32,6 @@ impl PlaybookProof {
 
 impl PlaybookProof {
     /// The warning in the announcement of a run; empty if the evidence is enough.
-    #[must_use]
     pub fn warning(self) -> String {
         if self.is_sufficient() { String::new() } else { format!("; UNPROVEN: {}", PlaybookProof::Unproven) }
     }

@@ -9,7 +9,6 @@ use crate::observation::HistogramSample;
 
 /// The `q`-quantile (0 to 1) of what was observed after `earlier` and up to `later`, in the histogram's own unit
 /// (seconds). `None`: nothing was observed, a count has fallen (another process), or the buckets differ.
-#[must_use]
 pub fn histogram_quantile(q: f64, earlier: &HistogramSample, later: &HistogramSample) -> Option<f64> {
     let buckets = bucket_increases(earlier, later)?;
     let (&(last_bound, total), finite) = buckets.split_last()?;

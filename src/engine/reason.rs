@@ -49,13 +49,11 @@ pub enum UnknownReason {
 
 impl UnknownReason {
     /// Attributes the reason to a node.
-    #[must_use]
     pub fn on_node(self, node: &NodeName) -> UnknownReason {
         UnknownReason::OnNode(node.clone(), Box::new(self))
     }
 
     /// Returns the probe for which no source is configured. The state stays unknown until an operator configures one.
-    #[must_use]
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
             UnknownReason::NotConfigured(probe)
@@ -127,7 +125,6 @@ pub enum MessageValue {
 impl ReasonMessage {
     /// Only for [`reason!`], which verifies that `template` names each value.
     #[doc(hidden)]
-    #[must_use]
     pub fn new(template: &'static str, values: Vec<(&'static str, MessageValue)>) -> ReasonMessage {
         ReasonMessage { template, values }
     }

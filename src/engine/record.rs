@@ -222,7 +222,6 @@ impl RunOutcome {
     ];
 
     /// Parses the name used in the journal.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<RunOutcome> {
         RunOutcome::ALL.into_iter().find(|outcome| outcome.to_string() == name)
     }
@@ -270,7 +269,6 @@ pub enum StepOutcome {
 
 impl StepOutcome {
     /// The public name.
-    #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
             StepOutcome::Done(_) => "done",
@@ -282,12 +280,10 @@ impl StepOutcome {
     }
 
     /// Whether the step certainly changed nothing.
-    #[must_use]
     pub fn changed_nothing(&self) -> bool {
         matches!(self, StepOutcome::Failed(_) | StepOutcome::Refused(_) | StepOutcome::Withdrawn(_))
     }
 
-    #[must_use]
     pub fn detail(&self) -> &str {
         match self {
             StepOutcome::Done(text)
@@ -329,7 +325,6 @@ pub struct JournalBatch {
 }
 
 impl JournalBatch {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.intents.is_empty() && self.outcomes.is_empty() && self.records.is_empty()
     }

@@ -47,7 +47,6 @@ impl fmt::Display for RegressionKind {
 
 impl Regression {
     /// Returns the command with which an operator allows defib to act in the cluster again.
-    #[must_use]
     pub fn ack_command(&self, cluster: &str) -> String {
         // The name of a repair contains spaces.
         let quote = if self.playbook.contains(' ') { "'" } else { "" };

@@ -52,7 +52,6 @@ pub enum EtcdCopySource {
 
 impl EtcdCopySource {
     /// The public name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             EtcdCopySource::Member => "member",

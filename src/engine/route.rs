@@ -27,7 +27,6 @@ pub struct ApiRoute {
 
 impl ApiRoute {
     /// Describes the route for `status`.
-    #[must_use]
     pub fn describe(&self) -> String {
         match (self.direct, self.ready.split_first()) {
             (true, Some((first, _))) => {

@@ -33,7 +33,6 @@ pub struct ProbeSchedule {
 
 impl ProbeSchedule {
     /// Schedules one probe per interval, starting no earlier than `now`.
-    #[must_use]
     pub fn new(intervals: Vec<Duration>, seed: u64, now: MonotonicTime) -> ProbeSchedule {
         let mut schedule = ProbeSchedule { due: Vec::new(), intervals, queue: BTreeSet::new(), rng_state: seed };
         let spread = ProbeSchedule::startup_spread(schedule.intervals.len());
@@ -46,13 +45,11 @@ impl ProbeSchedule {
     }
 
     /// Returns the extra time over which the first rounds of this many probes are spread.
-    #[must_use]
     pub fn startup_spread(probes: usize) -> Duration {
         STARTUP_DELAY_PER_PROBE * u32::try_from(probes.saturating_sub(STARTUP_BURST)).unwrap_or(u32::MAX)
     }
 
     /// Returns when the next probe is due; `None` if there are no probes.
-    #[must_use]
     pub fn next_due(&self) -> Option<MonotonicTime> {
         self.queue.first().map(|(due, _)| *due)
     }

@@ -157,7 +157,6 @@ pub struct Finding {
 
 impl Finding {
     /// Returns the latest evidence, prefixed with `last seen 4m20s ago: …` if nothing newer is known.
-    #[must_use]
     pub fn evidence(&self, now: ClockReading) -> Cow<'_, str> {
         match self.last_seen {
             Some(last_seen) => {
@@ -180,14 +179,12 @@ pub struct UnknownCondition {
 impl UnknownCondition {
     /// Whether this condition may hide a failure, so that its layer cannot be reported as healthy. Does not count a
     /// condition that needs an unconfigured probe other than the layer's own.
-    #[must_use]
     pub fn makes_layer_unknown(&self) -> bool {
         self.class.is_failure()
             && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.primary_probe())
     }
 
     /// Whether the condition is unknown only because the configuration has no source for it.
-    #[must_use]
     pub fn is_not_configured(&self) -> bool {
         self.reason.unconfigured_probe().is_some()
     }
@@ -208,7 +205,6 @@ pub struct PlaybookDecision {
 
 impl PlaybookDecision {
     /// Whether only an operator's permission is missing.
-    #[must_use]
     pub fn would_run(&self) -> bool {
         self.check_results.blockers.iter().all(|blocker: &Blocker| blocker.check == AUTHORITY_GUARD)
     }
@@ -243,13 +239,11 @@ pub struct ProposedRun {
 
 impl ClusterStatus {
     /// Returns this cluster's mode when the process runs in `mode`.
-    #[must_use]
     pub fn mode(&self, mode: OperatingMode) -> OperatingMode {
         if self.unreadable_credentials.is_some() { OperatingMode::Observe } else { mode }
     }
 
     /// Whether an outage or a component failure is open.
-    #[must_use]
     pub fn has_failure(&self) -> bool {
         self.findings.iter().any(|finding| finding.class.is_failure())
     }
@@ -271,7 +265,6 @@ impl ClusterStatus {
 
     /// Returns since when the present findings show an outage, if they do. Losing the API server on every node also
     /// counts as an outage. While defib's own network is down, its failed probes say nothing about the cluster.
-    #[must_use]
     pub fn outage_evidence_since(&self) -> Option<UnixMs> {
         let of_class = |class| self.present_findings().filter(move |finding| finding.class == class);
         let api_lost_since = |node: &NodeName| {
@@ -289,7 +282,6 @@ impl ClusterStatus {
     }
 
     /// Whether the configuration has a credential for probing this layer.
-    #[must_use]
     pub fn monitors(&self, layer: StackLayer) -> bool {
         self.unknown.iter().all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.primary_probe()))
     }
@@ -301,7 +293,6 @@ impl ClusterStatus {
 
     /// Returns the most severe incident. Prefers one with an outage, then one with a currently observed finding, then
     /// the one whose findings reach the highest layer, then the oldest.
-    #[must_use]
     pub fn worst_incident(&self) -> Option<&Incident> {
         let severity = |incident: &Incident| {
             let findings = self.findings.iter().filter(|finding| incident.findings.contains(&finding.key));
@@ -319,7 +310,6 @@ impl ClusterStatus {
 
     /// Returns the root cause of the worst incident. If it has closed on its first node, returns the same finding on
     /// another node.
-    #[must_use]
     pub fn root_cause(&self) -> Option<&FindingKey> {
         let root = &self.worst_incident()?.root;
         let open_keys = || self.findings.iter().map(|finding| &finding.key);

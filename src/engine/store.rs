@@ -247,7 +247,6 @@ impl ObservationStore {
     }
 
     /// The newest observation of a kind, whatever its age.
-    #[must_use]
     pub fn latest(&self, target: &ProbeTarget, kind: ProbeKind) -> Option<&Observation> {
         match target {
             ProbeTarget::Node(_, node) => self.nodes.get(node)?.get(&kind),

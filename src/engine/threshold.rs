@@ -57,7 +57,6 @@ pub enum ThresholdUnit {
 
 impl Threshold {
     /// Formats `value` with this threshold's unit.
-    #[must_use]
     pub fn format_value(&self, value: f64) -> String {
         match self.unit {
             ThresholdUnit::Percent => format!("{value} %"),
@@ -108,7 +107,6 @@ impl ThresholdOverrides {
     }
 
     /// The value of this threshold, in its own unit.
-    #[must_use]
     pub fn value(&self, threshold: &Threshold) -> f64 {
         if self.values.is_empty() {
             return threshold.default_value;
@@ -117,19 +115,16 @@ impl ThresholdOverrides {
     }
 
     /// The value as a whole number. Fractions are dropped.
-    #[must_use]
     pub fn count(&self, threshold: &Threshold) -> u64 {
         self.value(threshold) as u64
     }
 
     /// The value of a time threshold.
-    #[must_use]
     pub fn duration(&self, threshold: &Threshold) -> Duration {
         duration_from_secs(self.value(threshold))
     }
 
     /// Returns the debounce times of `finding`, or `default` if none are set.
-    #[must_use]
     pub fn timing(&self, finding: &str, default: DebounceTiming) -> DebounceTiming {
         self.timings.get(finding).copied().unwrap_or(default)
     }
@@ -148,7 +143,6 @@ impl ThresholdOverrides {
     }
 
     /// Returns the thresholds of one finding that are in the wrong order, which would make it open and close at once.
-    #[must_use]
     pub fn order_violations(&self, thresholds: &[&'static Threshold]) -> Vec<ThresholdOrderError> {
         let violation = |&threshold: &&'static Threshold| {
             let (bound, at_most) = match threshold.constraint? {

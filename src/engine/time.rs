@@ -13,7 +13,6 @@ pub struct MonotonicTime(pub u64);
 
 impl MonotonicTime {
     /// The time that passed since `earlier`; zero if `earlier` is later.
-    #[must_use]
     pub fn since(self, earlier: MonotonicTime) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
@@ -68,19 +67,16 @@ pub struct UnixMs(pub i64);
 
 impl UnixMs {
     /// This time moved back by `duration`.
-    #[must_use]
     pub fn before(self, duration: Duration) -> UnixMs {
         UnixMs(self.0.saturating_sub_unsigned(millis(duration)))
     }
 
     /// This time moved ahead by `duration`.
-    #[must_use]
     pub fn after(self, duration: Duration) -> UnixMs {
         UnixMs(self.0.saturating_add_unsigned(millis(duration)))
     }
 
     /// The time that passed since `earlier`; zero if `earlier` is later.
-    #[must_use]
     pub fn since(self, earlier: UnixMs) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }

@@ -86,30 +86,25 @@ pub struct ClusterView<'a> {
 }
 
 impl<'a> ClusterView<'a> {
-    #[must_use]
     pub fn clocks(&self) -> ClockReading {
         ClockReading { mono: self.now, wall: self.wall }
     }
 
     /// The control plane nodes. Each counts as a voter unless its own etcd status says that it is a learner.
-    #[must_use]
     pub fn nodes(&self) -> &'a [NodeName] {
         &self.settings.nodes
     }
 
-    #[must_use]
     pub fn node_target(&self, node_target: &NodeName) -> ProbeTarget {
         ProbeTarget::Node(self.cluster.clone(), node_target.clone())
     }
 
     /// Looks up the latest result of one probe kind for a target.
-    #[must_use]
     pub fn lookup(&self, target: &ProbeTarget, kind: ProbeKind) -> ProbeLookup<'a> {
         self.check_freshness(self.store.latest(target, kind), kind)
     }
 
     /// Looks up the latest result of one probe kind for a node.
-    #[must_use]
     pub fn lookup_node(&self, node: &NodeName, kind: ProbeKind) -> ProbeLookup<'a> {
         let latest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&kind));
         self.check_freshness(self.unverified_log_for(node, kind).or(latest), kind)
@@ -141,26 +136,22 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The value of a threshold, in its own unit.
-    #[must_use]
     pub fn threshold(&self, threshold: &Threshold) -> f64 {
         self.settings.thresholds.value(threshold)
     }
 
     /// The value of a threshold as a whole number.
-    #[must_use]
     pub fn threshold_count(&self, threshold: &Threshold) -> u64 {
         self.settings.thresholds.count(threshold)
     }
 
     /// The value of a time threshold.
-    #[must_use]
     pub fn threshold_duration(&self, threshold: &Threshold) -> Duration {
         self.settings.thresholds.duration(threshold)
     }
 
     /// Whether a linearizable read through this node's member succeeded: there is quorum, and this member is part of
     /// it.
-    #[must_use]
     pub fn is_etcd_serving(&self, node: &NodeName) -> bool {
         self.lookup_node(node, ProbeKind::EtcdReadLinearizable).facts().is_some()
     }
@@ -172,7 +163,6 @@ impl<'a> ClusterView<'a> {
 
     /// Describes the members that an alarm names and the nodes that report it: `cp3 (reported by cp1, cp2)`. `None` if
     /// no node reports it. Every member reports the alarms of all members.
-    #[must_use]
     pub fn alarm(&self, alarm: &str) -> Option<String> {
         let mut members = BTreeSet::new();
         let mut reported_by = Vec::new();
@@ -207,7 +197,6 @@ impl<'a> ClusterView<'a> {
     /// Returns the etcd leader if it received nothing from `node`'s member during the sample window. Send failures do
     /// not reveal this: as long as the kernel of a hung member accepts data, etcd 3.6 waits for a response forever
     /// (measured with a stopped member).
-    #[must_use]
     pub fn leader_without_traffic_from(&self, node: &NodeName) -> Option<&'a NodeName> {
         let member = self.store.membership.member_id(node)?;
         // A replaced member has another ID, and its messages are counted under that ID.
@@ -224,7 +213,6 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the OOM kills on a node with their ages, oldest first.
-    #[must_use]
     pub fn oom_kills(&self, node: &NodeName) -> Option<Vec<(&'a OomKill, Duration)>> {
         let ProbeLookup::Fresh(Observation {
             outcome: ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)),
@@ -239,7 +227,6 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the stalls in a node's kernel log with their ages.
-    #[must_use]
     pub fn stalls(&self, node: &NodeName) -> Option<Vec<(&'a KernelStall, Duration)>> {
         let ProbeLookup::Fresh(Observation {
             outcome: ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)),
@@ -255,7 +242,6 @@ impl<'a> ClusterView<'a> {
 
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the
     /// last readable log regardless of its age, because a disk does not repair itself.
-    #[must_use]
     pub fn failing_disk(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
         let newest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::TalosDmesg));
         let newest =
@@ -274,14 +260,12 @@ impl<'a> ClusterView<'a> {
 
     /// Returns why a node's kubelet does not run the API server pod, and how long ago it last logged the reason; `None`
     /// if unknown.
-    #[must_use]
     pub fn pod_error(&self, node: &NodeName) -> Option<(&'a PodStartFailure, Duration)> {
         self.store.pod_errors.get(node, self.now)
     }
 
     /// Returns why a node's API server last exited according to its log, and how long ago; `None` if it is running or
     /// no log shows the reason.
-    #[must_use]
     pub fn apiserver_exit(&self, node: &NodeName) -> Option<(&'a ContainerExit, Duration)> {
         let pod_since = self.apiserver_pod(node).map(|pod| pod.since);
         let exited = self.is_apiserver_running(node) != Some(true);
@@ -289,14 +273,12 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the current time on a node's clock. A node that reports no clock is assumed to be accurate.
-    #[must_use]
     pub fn node_clock(&self, node: &NodeName) -> Option<UnixMs> {
         let offset_ms = self.get::<TalosMachine>(node).ok()?.clock_offset_ms.unwrap_or(0);
         Some(UnixMs(self.wall.0.saturating_add(offset_ms)))
     }
 
     /// How long a node's machine has been up, by its own boot time and clock.
-    #[must_use]
     pub fn uptime(&self, node: &NodeName) -> Option<Duration> {
         let booted_ms = i64::try_from(self.get::<TalosMachine>(node).ok()?.boot_time_s).ok()?.checked_mul(1_000)?;
         Some(self.node_clock(node)?.since(UnixMs(booted_ms)))
@@ -328,14 +310,12 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The last known stage of a node's machine, whatever its age.
-    #[must_use]
     pub fn last_stage(&self, node: &NodeName) -> Option<&'a str> {
         self.store.stages.get(node).map(String::as_str)
     }
 
     /// Describes why the hypervisor considers a node's VM unhealthy; `None` if the VM is healthy or its state is
     /// unknown.
-    #[must_use]
     pub fn vm_health_problem(&self, node: &NodeName) -> Option<String> {
         let vm = self.get::<VirtualMachine>(node).ok()?;
         let idle = || {
@@ -348,7 +328,6 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns a node's unexpired Cluster API state and its age.
-    #[must_use]
     pub fn cluster_api(&self, node: &NodeName) -> Option<(&'a ClusterApiState, Duration)> {
         self.store.cluster_api_state(node, self.now)
     }
@@ -363,7 +342,6 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns why this probe of a node yielded no facts: the result is unknown, or the probe failed.
-    #[must_use]
     pub fn unknown_reason(&self, node: &NodeName, kind: ProbeKind) -> UnknownReason {
         self.lookup_node(node, kind).no_facts_reason(kind)
     }
@@ -382,7 +360,6 @@ impl<'a> ClusterView<'a> {
 
     /// Returns a configured credential of this cluster that cannot be read. Every evaluation then lacks the data behind
     /// it, so defib only observes the cluster. `None` before the credentials are first probed.
-    #[must_use]
     pub fn unreadable_credential(&self) -> Option<UnreadableCredential> {
         let as_unreadable = |credential: &CredentialInfo| {
             Some(UnreadableCredential { purpose: credential.purpose.clone(), reason: credential.problem.clone()? })
@@ -434,12 +411,10 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether the API server's container is running on a node; `None` if unknown.
-    #[must_use]
     pub fn is_apiserver_running(&self, node: &NodeName) -> Option<bool> {
         self.get::<Vec<PodContainer>>(node).ok().map(|containers| is_apiserver_running(containers))
     }
 
-    #[must_use]
     pub fn apiserver_pod(&self, node: &NodeName) -> Option<&'a ApiserverPodState> {
         self.store.pods.get(node)
     }
@@ -447,7 +422,6 @@ impl<'a> ClusterView<'a> {
     /// Returns the kubelet's remaining back-off before it restarts the API server; `None` if there is no evidence of
     /// one. The evidence is the kubelet's log and the latest observed exit, because a back-off never begins before an
     /// exit.
-    #[must_use]
     pub fn back_off(&self, node: &NodeName) -> Option<KubeletBackOff> {
         let lookup = self.lookup_node(node, ProbeKind::TalosKubeletLog);
         let (
@@ -476,14 +450,12 @@ impl<'a> ClusterView<'a> {
     }
 
     /// ⌊voters / 2⌋ + 1. Dead voters count, too.
-    #[must_use]
     pub fn quorum(&self) -> usize {
         self.voter_count() / 2 + 1
     }
 
     /// The number of voters in the first available member list, including dead members and those without a configured
     /// node. Without a list: every configured node, except those that report that they are learners.
-    #[must_use]
     pub fn voter_count(&self) -> usize {
         let listed = self.listed_voters().count();
         if listed > 0 {
@@ -511,7 +483,6 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Describes each voter in [`ClusterView::unconfigured_voters`].
-    #[must_use]
     pub fn unconfigured_voter_names(&self) -> Vec<String> {
         let describe = |member: &EtcdMember| match member.name.as_str() {
             "" => format!("member {:x}, never started", member.id),

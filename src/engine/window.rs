@@ -147,31 +147,26 @@ pub struct EtcdWindow<'a> {
 
 impl EtcdWindow<'_> {
     /// The quantile of the WAL fsync latency; `None` if there were no syncs.
-    #[must_use]
     pub fn fsync(&self, q: f64) -> Option<Duration> {
         latency_quantile(q, &self.earlier.fsync, &self.later.fsync)
     }
 
     /// The quantile of the backend commit latency; `None` if there were no commits.
-    #[must_use]
     pub fn commit(&self, q: f64) -> Option<Duration> {
         latency_quantile(q, &self.earlier.commit, &self.later.commit)
     }
 
     /// The quantile of the peer round-trip time; `None` if there were no round trips.
-    #[must_use]
     pub fn peer_round_trip(&self, q: f64) -> Option<Duration> {
         latency_quantile(q, &self.earlier.peer_round_trip, &self.later.peer_round_trip)
     }
 
     /// The number of heartbeats that the member sent late as the leader; `None` if not reported.
-    #[must_use]
     pub fn late_heartbeats(&self) -> Option<f64> {
         Some(self.later.heartbeat_send_failures? - self.earlier.heartbeat_send_failures?)
     }
 
     /// The number of failed messages to peers; `None` if not reported.
-    #[must_use]
     pub fn peer_failures(&self) -> Option<f64> {
         Some(self.later.peer_sent_failures? - self.earlier.peer_sent_failures?)
     }
@@ -179,7 +174,6 @@ impl EtcdWindow<'_> {
     /// Returns the bytes received from `member` while this member was the leader. Every follower responds to each
     /// heartbeat, but followers send each other almost nothing. `None` if this member was not the leader, or the metric
     /// is not reported.
-    #[must_use]
     pub fn received_from(&self, member: u64) -> Option<f64> {
         let bytes_from = |metrics: &EtcdMetrics| {
             let entry = metrics.received_bytes.iter().find(|(sender, _)| *sender == member);
@@ -310,7 +304,6 @@ impl SampleWindows {
     }
 
     /// When a node's running VM was last reported to use CPU; `None` if never.
-    #[must_use]
     pub fn vm_last_active(&self, node: &NodeName) -> Option<MonotonicTime> {
         self.vm_active_at.get(node).copied()
     }
@@ -322,7 +315,6 @@ impl SampleWindows {
     }
 
     /// The metrics of a node's member over its window; `None` before its second scrape.
-    #[must_use]
     pub fn etcd(&self, node: &NodeName) -> Option<EtcdWindow<'_>> {
         let (earlier, later, length) = self.etcd.get(node)?.endpoints(SAMPLE_WINDOW)?;
         Some(EtcdWindow { earlier, later, length })
@@ -338,7 +330,6 @@ impl SampleWindows {
     }
 
     /// Returns a machine's recent CPU steal time in percent. `None` before the second sample, or if no time passed.
-    #[must_use]
     pub fn steal_percent(&self, node: &NodeName) -> Option<f64> {
         let (earlier, later, _) = self.machines.get(node)?.endpoints(STEAL_WINDOW)?;
         cpu_percent(earlier, later, |cpu| cpu.steal_s)
@@ -376,13 +367,11 @@ impl SampleWindows {
     }
 
     /// The observed increase of the raft term since `from`. Every election increases the term.
-    #[must_use]
     pub fn elections_since(&self, from: MonotonicTime) -> u64 {
         self.elections.term_increases.iter().filter(|(at, _)| *at >= from).map(|(_, increase)| increase).sum()
     }
 
     /// The number of observed boots of a node's machine since `from`.
-    #[must_use]
     pub fn boots_since(&self, node: &NodeName, from: MonotonicTime) -> usize {
         self.boots.get(node).map_or(0, |boots| boots.iter().filter(|at| **at >= from).count())
     }
@@ -402,14 +391,12 @@ impl SampleWindows {
 
     /// Returns the node whose certificate the VIP last presented on a new connection. `None` if several API servers
     /// share a certificate.
-    #[must_use]
     pub fn vip_holder(&self) -> Option<&NodeName> {
         self.certificate_owner(&self.vip_certificates.back()?.1)
     }
 
     /// Whether the certificate that the VIP last presented belongs to none of these nodes' API servers, although all of
     /// their certificates are known.
-    #[must_use]
     pub fn is_vip_holder_unknown(&self, nodes: &[NodeName]) -> bool {
         let presented = self.vip_certificates.back().map(|(_, presented)| presented);
         let known: Option<Vec<&String>> = nodes.iter().map(|node| self.certificates.get(node)).collect();
@@ -443,7 +430,6 @@ impl SampleWindows {
     }
 
     /// Since when a node's API server has been ready without interruption, as far as defib saw it.
-    #[must_use]
     pub fn ready_since(&self, node: &NodeName) -> Option<MonotonicTime> {
         self.ready_since.get(node).copied()
     }

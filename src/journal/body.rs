@@ -530,7 +530,6 @@ struct BodyColumns {
 impl RecordBody {
     /// Parses a row of this kind. Ignores an invalid key and keeps the others: a pause with an unreadable end is still
     /// a pause. Returns [`RecordBody::Other`] if no key is valid or this version does not know the kind.
-    #[must_use]
     pub fn from_columns(kind: &str, body: &Value) -> RecordBody {
         let parse = |keys: &Map<String, Value>| match serde_json::from_value(json!({"kind": kind, "body": keys})) {
             Ok(RecordBody::Other { .. }) | Err(_) => None,
@@ -547,7 +546,6 @@ impl RecordBody {
     }
 
     /// The run that the row is about.
-    #[must_use]
     pub fn run(&self) -> Option<&str> {
         match self {
             RecordBody::Announced(body) => Some(&body.run),

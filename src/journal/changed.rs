@@ -32,7 +32,6 @@ impl From<&observation::ClusterChange> for ChangedBody {
 
 impl ChangedBody {
     /// Converts to the engine's type; `None` if this version does not know the kind.
-    #[must_use]
     pub fn to_cluster_change(&self) -> Option<observation::ClusterChange> {
         let kind = ChangeKind::from_name(&self.kind)?;
         let node = self.node.clone();

@@ -151,7 +151,6 @@ impl JournalError {
     }
 
     /// Whether no later process would find what is written now. Only a restart detects what is there instead.
-    #[must_use]
     pub fn requires_restart(&self) -> bool {
         matches!(self, JournalError::Replaced(_) | JournalError::MarkUnwritable { .. })
     }

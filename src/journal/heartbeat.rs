@@ -20,7 +20,6 @@ pub fn touch(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Returns the time of the last heartbeat in Unix milliseconds; `None` if there is none.
-#[must_use]
 pub fn last_heartbeat_ms(dir: &Path) -> Option<i64> {
     let modified = std::fs::metadata(dir.join(HEARTBEAT_FILE)).ok()?.modified().ok()?;
     i64::try_from(modified.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()

@@ -35,7 +35,6 @@ impl WriterLock {
 
 /// Returns the PID of the process that writes to the journal in this directory. `None` if there is none, if the
 /// directory is missing or unreadable, or if a writer that has just started has not written its PID yet.
-#[must_use]
 pub fn writer_pid(dir: &Path) -> Option<u32> {
     let mut file = File::open(dir.join(LOCK_FILE)).ok()?;
     is_held(&file).ok()?.then(|| read_pid(&mut file)).flatten()

@@ -143,7 +143,6 @@ impl HighWaterMark {
 }
 
 /// Returns a warning if there is a journal in this directory and another one where an older version kept it.
-#[must_use]
 pub fn duplicate_journal_warning(dir: &Path) -> Option<String> {
     HighWaterMark::for_dir(dir).duplicate_warning(dir)
 }

@@ -113,24 +113,20 @@ pub struct DeliveredBody {
 
 impl NoticeBody {
     /// The cluster's name when the outage began.
-    #[must_use]
     pub fn original_cluster(&self) -> &str {
         self.renamed_from.as_deref().unwrap_or(&self.cluster)
     }
 
     /// Whether the outage is over, or this was a test.
-    #[must_use]
     pub fn ends_thread(&self) -> bool {
         matches!(self.event, NoticeEvent::Recovered | NoticeEvent::Test)
     }
 
-    #[must_use]
     pub fn is_outage(&self) -> bool {
         self.state == "outage"
     }
 
     /// Whether the notification makes a sound even in quiet hours.
-    #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self.event {
             NoticeEvent::NeedsOperator | NoticeEvent::Outage => true,

@@ -64,7 +64,6 @@ impl UnreadableRows {
     }
 
     /// `2 of \`record\` (seq 7, 4)`; `None` if all rows could be read.
-    #[must_use]
     pub fn describe(&self, table: &str, id_column: &str) -> Option<String> {
         let newest: Vec<String> = self.newest.iter().map(ToString::to_string).collect();
         let more = if self.count > newest.len() as u64 { ", …" } else { "" };
@@ -166,7 +165,6 @@ impl JournalReader {
 
     /// Whether the journal was written by `defib rehearse`. Its oldest row says so, and no other process writes to such
     /// a journal. `false` if that row cannot be read.
-    #[must_use]
     pub fn is_model(&self) -> bool {
         let query = "SELECT body ->> '$.model' FROM (SELECT kind, body FROM record ORDER BY seq LIMIT 1)
                      WHERE kind = 'start' AND json_valid(body)";

@@ -12,7 +12,6 @@ use super::body::{self, ConditionChange, FindingRef, RecordBody};
 use super::row::{IntentOutcome, IntentRow, NewRecord, OutcomeRow, WriteBatch};
 
 /// Converts the engine's batch to rows that are written in one transaction. `boot` is the machine's current uptime.
-#[must_use]
 pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootTime>) -> WriteBatch {
     WriteBatch {
         intents: batch.intents.iter().map(|intent| intent_row(intent, boot)).collect(),
@@ -27,7 +26,6 @@ pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootTime>) -> WriteBat
 }
 
 /// The outcome of a step, for its intent's row.
-#[must_use]
 pub fn outcome_row(step: &StepId, step_outcome: &Ending, at: UnixMs) -> OutcomeRow {
     let outcome = match step_outcome {
         Ending::Done(_) => IntentOutcome::Done,
@@ -58,13 +56,11 @@ fn intent_row(intent_row: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
 }
 
 /// Builds a record about the process itself.
-#[must_use]
 pub fn process_record(body: RecordBody, at: UnixMs) -> NewRecord {
     NewRecord { at_ms: at.0, cluster: String::new(), body }
 }
 
 /// Converts one record to a row. `boot` is the machine's current uptime, from which a command's age is measured.
-#[must_use]
 pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
     let body = match record {
         JournalRecord::Finding {

@@ -38,14 +38,12 @@ impl ClusterRenames {
     }
 
     /// The current name of the cluster that had this name last; `None` if no cluster was renamed from it.
-    #[must_use]
     pub fn successor<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         let last = self.0.iter().rposition(|rename| rename.successors.renamed.contains_key(name))?;
         Some(apply_renames(name, self.0.iter().skip(last)))
     }
 
     /// The current name of the cluster that had this name at this time, Unix milliseconds.
-    #[must_use]
     pub fn current_name<'a>(&'a self, name: &'a str, at_ms: i64) -> &'a str {
         apply_renames(name, self.0.iter().filter(|rename| rename.at_ms > at_ms))
     }
@@ -64,7 +62,6 @@ impl ClusterRenames {
     }
 
     /// The names under which the rows of a cluster are stored, the newest first.
-    #[must_use]
     pub fn stored_names(&self, cluster: &str) -> Vec<StoredName> {
         let mut names = Vec::new();
         let mut name = cluster;

@@ -28,7 +28,6 @@ use super::{records, successors};
 
 /// Builds the state that the engine needs from earlier processes: every reservation that may count against a limit, the
 /// IDs in use, and the commands that may be in force. `boot` is the machine's current uptime.
-#[must_use]
 pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootTime>) -> SavedState {
     let OpenedJournal { memory, opened_at: at, .. } = opened;
     // Without an uptime, a reservation's age comes from the wall clock. It is compared with the newest reservation,
@@ -77,7 +76,6 @@ pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootTime>) -> Save
 }
 
 /// An intent as a reservation with this age.
-#[must_use]
 pub fn to_reservation(intent: &StepIntent, age: Option<Duration>) -> Reservation {
     Reservation {
         cluster: intent.cluster.clone(),
@@ -291,7 +289,6 @@ fn age_between(then: Option<&BootTime>, now: Option<&BootTime>) -> Option<Durati
 }
 
 /// Parses a finding key from a row; `None` if this version does not know the finding.
-#[must_use]
 pub fn parse_finding_key(finding: &str, scope: &str) -> Option<FindingKey> {
     Some(diagnosis::find_rule(finding)?.finding_key(&scope.to_owned()))
 }

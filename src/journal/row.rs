@@ -33,7 +33,6 @@ pub enum IntentOutcome {
 
 impl IntentOutcome {
     /// The value stored in the row.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             IntentOutcome::Done => "done",
@@ -44,7 +43,6 @@ impl IntentOutcome {
         }
     }
 
-    #[must_use]
     pub fn from_name(name: &str) -> Option<IntentOutcome> {
         let outcomes = [
             IntentOutcome::Done,
@@ -128,7 +126,6 @@ pub struct RecordRow {
 
 impl RecordRow {
     /// Builds a row of the current version from its columns.
-    #[must_use]
     pub fn from_columns(seq: i64, at_ms: i64, cluster: &str, kind: &str, json: Value) -> RecordRow {
         let body = RecordBody::from_columns(kind, &json);
         let cluster = cluster.to_owned();
@@ -153,7 +150,6 @@ pub struct WriteBatch {
 
 impl WriteBatch {
     /// Whether the batch has an entry that binds every later process: an intent, a command or a harm.
-    #[must_use]
     pub fn is_binding(&self) -> bool {
         !self.intents.is_empty()
             || self.records.iter().any(|record| matches!(record.body, RecordBody::Command(_) | RecordBody::Harm(_)))

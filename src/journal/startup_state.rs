@@ -55,7 +55,6 @@ pub struct LoadedJournal {
 
 impl LoadedJournal {
     /// Describes the damaged rows, by table and number; `None` if there are none.
-    #[must_use]
     pub fn describe_damage(&self) -> Option<String> {
         let tables = [self.damaged_intents.describe("intent", "rowid"), self.damaged_records.describe("record", "seq")];
         tables.into_iter().flatten().reduce(|first, second| format!("{first}, {second}"))

@@ -158,7 +158,6 @@ impl Journal {
     }
 
     /// Returns the path of the database file.
-    #[must_use]
     pub fn file(&self) -> &Path {
         &self.file
     }

@@ -87,7 +87,6 @@ pub struct ClusterSuccessor {
 
 impl SuccessorsBody {
     /// Whether nothing relevant has changed.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.successors.is_empty() && self.added.is_empty() && self.removed.is_empty()
     }
@@ -98,7 +97,6 @@ impl SuccessorsBody {
     }
 
     /// Whether a cluster or a node was renamed.
-    #[must_use]
     pub fn has_renames(&self) -> bool {
         !self.renamed.is_empty() || self.renamed_nodes().next().is_some()
     }
@@ -148,7 +146,6 @@ type MachinesByCluster<'a> = BTreeMap<&'a str, Vec<&'a KnownMachine>>;
 
 /// Finds the successors of the `known` machines among those that are `watched` now. Also returns the new list of known
 /// machines. For `last_run`, see [`SuccessorsBody::last_run`].
-#[must_use]
 pub fn find_successors(
     known: &[KnownMachine],
     watched: &[KnownMachine],

@@ -33,7 +33,6 @@ pub struct SimulatedEtcd {
 
 impl SimulatedEtcd {
     /// A cluster that has a leader.
-    #[must_use]
     pub fn with_leader(leader: NodeName) -> SimulatedEtcd {
         SimulatedEtcd {
             leader: Some(leader),
@@ -48,7 +47,6 @@ impl SimulatedEtcd {
     }
 
     /// Whether a linearizable read through this member succeeds.
-    #[must_use]
     pub fn is_serving(&self, node: &NodeName) -> bool {
         self.leader.is_some() && self.majority.contains(node)
     }

@@ -202,19 +202,16 @@ impl FaultKind {
     }
 
     /// Whether the fault affects the VM or its host.
-    #[must_use]
     pub fn is_hypervisor_fault(self) -> bool {
         HYPERVISOR_FAULTS.iter().any(|(kind, _)| *kind == self)
     }
 
     /// The public name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         FaultKind::all().find(|(kind, _)| *kind == self).map_or("", |(_, name)| name)
     }
 
     /// A short description that a node name can follow.
-    #[must_use]
     pub fn description(self) -> &'static str {
         match self {
             FaultKind::KillEtcd => "etcd ends once",
@@ -282,12 +279,10 @@ impl FaultKind {
 
     /// Returns a second fault that makes this one visible. Without it, running containers keep running without a
     /// kubelet or a runtime.
-    #[must_use]
     pub fn revealing_fault(self) -> Option<FaultKind> {
         matches!(self, FaultKind::WedgeKubelet | FaultKind::HangRuntime).then_some(FaultKind::KillApiserver)
     }
 
-    #[must_use]
     pub fn from_name(name: &str) -> Option<FaultKind> {
         FaultKind::all().find(|(_, known)| *known == name).map(|(kind, _)| kind)
     }

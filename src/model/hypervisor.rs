@@ -93,7 +93,6 @@ pub struct SimulatedHypervisor {
 
 impl SimulatedHypervisor {
     /// Distributes these nodes over at most three hosts. The first host runs `colocated` of them.
-    #[must_use]
     pub fn new<'a>(nodes: impl Iterator<Item = &'a NodeName>, colocated: usize) -> SimulatedHypervisor {
         let mut hypervisor = SimulatedHypervisor::default();
         for (index, node) in nodes.enumerate() {
@@ -114,7 +113,6 @@ impl SimulatedHypervisor {
         hypervisor
     }
 
-    #[must_use]
     pub fn host(&self, node: &NodeName) -> Option<&SimulatedHost> {
         self.hosts.get(&self.guests.get(node)?.host)
     }

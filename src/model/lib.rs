@@ -73,7 +73,6 @@ pub struct ClusterModel {
 
 impl ClusterModel {
     /// A cluster of `nodes` nodes, all healthy.
-    #[must_use]
     pub fn healthy(nodes: u64, vip_mode: VipMode, seed: u64) -> ClusterModel {
         let new_node = |number| (format!("cp{number}"), SimulatedNode::healthy(number, MonotonicTime(0)));
         ClusterModel {
@@ -98,20 +97,17 @@ impl ClusterModel {
     }
 
     /// The same cluster on a hypervisor with three hosts. The first host runs `colocated` of the nodes.
-    #[must_use]
     pub fn on_hypervisor(self, colocated: usize) -> ClusterModel {
         let hypervisor = Some(SimulatedHypervisor::new(self.nodes.keys(), colocated));
         ClusterModel { hypervisor, ..self }
     }
 
     /// The time that the model has reached.
-    #[must_use]
     pub fn now(&self) -> MonotonicTime {
         self.now
     }
 
     /// Returns the node whose machine responds at `name`'s address.
-    #[must_use]
     pub fn resolve<'a>(&'a self, name: &'a NodeName) -> &'a NodeName {
         self.misrouted.get(name).unwrap_or(name)
     }
@@ -165,25 +161,21 @@ impl ClusterModel {
     }
 
     /// Whether the API server of this node is ready.
-    #[must_use]
     pub fn is_ready(&self, name: &NodeName) -> bool {
         self.nodes.get(name).is_some_and(|node| node.is_ready(self.etcd.is_serving(name), self.now))
     }
 
     /// Whether users reach the cluster at its VIP.
-    #[must_use]
     pub fn is_serving(&self) -> bool {
         self.vip.holder.as_ref().is_some_and(|holder| self.is_ready(holder))
     }
 
     /// Whether users reach the cluster, and their writes are accepted.
-    #[must_use]
     pub fn accepts_writes(&self) -> bool {
         self.is_serving() && !self.nodes.values().any(|node| node.faults.no_space)
     }
 
     /// Whether the cluster is healthy and needs no operator attention.
-    #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.is_serving()
             && self.nodes.keys().all(|name| self.is_ready(name))

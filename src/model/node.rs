@@ -61,7 +61,6 @@ pub enum ProcessState {
 }
 
 impl ProcessState {
-    #[must_use]
     pub fn is_running(self) -> bool {
         matches!(self, ProcessState::Running(_))
     }
@@ -119,7 +118,6 @@ pub struct NodeFaults {
 
 impl NodeFaults {
     /// Whether other guests take the node's CPU time.
-    #[must_use]
     pub fn lacks_cpu(&self) -> bool {
         self.starved || self.overcommitted || self.host_contended
     }
@@ -162,7 +160,6 @@ pub struct SimulatedNode {
 
 impl SimulatedNode {
     /// A node on which everything has been running for a while.
-    #[must_use]
     pub fn healthy(number: u64, now: MonotonicTime) -> SimulatedNode {
         SimulatedNode {
             number,
@@ -187,19 +184,16 @@ impl SimulatedNode {
     }
 
     /// Whether the node's processes run.
-    #[must_use]
     pub fn is_up(&self) -> bool {
         self.machine == MachineState::Up
     }
 
     /// Whether the node's kernel responds.
-    #[must_use]
     pub fn is_reachable(&self) -> bool {
         matches!(self.machine, MachineState::Up | MachineState::Hung)
     }
 
     /// Whether the API server accepts connections.
-    #[must_use]
     pub fn is_listening(&self, now: MonotonicTime) -> bool {
         match self.apiserver {
             ProcessState::Running(since) => now.since(since) >= LISTENS_AFTER,
@@ -209,7 +203,6 @@ impl SimulatedNode {
     }
 
     /// Whether the API server is ready.
-    #[must_use]
     pub fn is_ready(&self, etcd_serving: bool, now: MonotonicTime) -> bool {
         // An API server that connected to etcd before the certificate expired stays connected.
         let connected = |since: MonotonicTime| self.faults.etcd_expired_at.is_none_or(|expiry| since < expiry);
@@ -219,13 +212,11 @@ impl SimulatedNode {
 
     /// How long an API server can grow on a machine that is too small. It differs by node, so that the API servers do
     /// not all fail at the same time.
-    #[must_use]
     pub fn time_to_oom(&self) -> Duration {
         OOM_AFTER + OOM_STAGGER * u32::try_from(self.number % 5).unwrap_or(0)
     }
 
     /// When the kernel will kill the current API server because of its memory use.
-    #[must_use]
     pub fn oom_at(&self) -> Option<MonotonicTime> {
         let ProcessState::Running(since) = self.apiserver else { return None };
         Some(self.faults.small_since?.max(since) + self.time_to_oom())

@@ -5,7 +5,6 @@
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {
-    #[must_use]
     pub fn new(seed: u64) -> SplitMix64 {
         SplitMix64(seed)
     }

@@ -60,7 +60,6 @@ pub struct Scenario {
 
 impl Scenario {
     /// Builds the scenario's cluster, with all nodes healthy.
-    #[must_use]
     pub fn build_model(&self, seed: u64) -> ClusterModel {
         let mut model = ClusterModel::healthy(3, self.vip_mode, seed);
         // A machine that turns out too small has been so from the start.
@@ -76,26 +75,22 @@ impl Scenario {
     }
 
     /// The time from the first event to the last.
-    #[must_use]
     pub fn duration(&self) -> Duration {
         self.events.last().map_or(Duration::ZERO, |event| event.at)
     }
 
     /// The time from the first event to the one from which the recovery time is measured.
-    #[must_use]
     pub fn recovery_start(&self) -> Duration {
         self.events.get(self.recovery_from).map_or(Duration::ZERO, |event| event.at)
     }
 }
 
 /// Returns all scenarios: first the four with several events, then the single faults.
-#[must_use]
 pub fn all() -> Vec<Scenario> {
     let faults = FaultKind::all().map(|(kind, name)| single_fault(kind, name));
     [incident_a(), incident_b(), back_off(), vip_lost()].into_iter().chain(faults).collect()
 }
 
-#[must_use]
 pub fn find(name: &str) -> Option<Scenario> {
     all().into_iter().find(|scenario| scenario.name == name)
 }

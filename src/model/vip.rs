@@ -44,7 +44,6 @@ pub struct SimulatedVip {
 
 impl SimulatedVip {
     /// Held by this node.
-    #[must_use]
     pub fn held_by(node: NodeName, mode: VipMode) -> SimulatedVip {
         SimulatedVip {
             mode,

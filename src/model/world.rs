@@ -78,7 +78,6 @@ enum QueuedEvent {
 
 /// Settings with one modelled cluster of this many nodes. Every common probe is configured, and every playbook that can
 /// be allowed is allowed.
-#[must_use]
 pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
     let sources = ProbeKind::common().filter(|kind| *kind != ProbeKind::Canary);
@@ -119,7 +118,6 @@ pub fn restrict_to_talos_probes(settings: &mut FleetSettings) {
 
 impl SimulatedWorld {
     /// A world with this model and every probe that the settings allow. The settings must have one cluster.
-    #[must_use]
     pub fn new(settings: &FleetSettings, model: ClusterModel, seed: u64) -> SimulatedWorld {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         let (newer, mut probes): (Vec<_>, Vec<_>) =
@@ -147,7 +145,6 @@ impl SimulatedWorld {
     }
 
     /// The time of the next event if the daemon does nothing.
-    #[must_use]
     pub fn next_event_at(&self) -> Option<MonotonicTime> {
         let queued = self.queue.keys().next().map(|(at, _)| *at);
         [queued, self.schedule.next_due(), self.newer_schedule.next_due()].into_iter().flatten().min()

@@ -127,7 +127,6 @@ impl NotifiedOutage {
 
 impl StatusHub {
     /// Creates a hub and the receiver for its commands.
-    #[must_use]
     pub fn new(clock: Clock, settings: HubSettings) -> (StatusHub, mpsc::Receiver<QueuedCommand>) {
         let (commands_tx, commands_rx) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let (reloads_tx, reloads_rx) = mpsc::channel(1);
@@ -148,13 +147,11 @@ impl StatusHub {
     }
 
     /// The unique name of this process. A client that asks twice can see whether the same process answered.
-    #[must_use]
     pub fn process(&self) -> &str {
         &self.process
     }
 
     /// The program's current settings.
-    #[must_use]
     pub fn settings(&self) -> Arc<HubSettings> {
         Arc::clone(&self.settings.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -169,7 +166,6 @@ impl StatusHub {
     }
 
     /// Takes the receiver of reload requests. Only the first caller gets it.
-    #[must_use]
     pub fn take_reload_receiver(&self) -> Option<mpsc::Receiver<ReloadRequest>> {
         self.reloads_rx.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -192,7 +188,6 @@ impl StatusHub {
         tokio::time::timeout(REPLY_TIMEOUT, exchange).await.unwrap_or(Err(HubError::Timeout))
     }
 
-    #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
     }
@@ -203,7 +198,6 @@ impl StatusHub {
     }
 
     /// Returns the time since the loop's last iteration.
-    #[must_use]
     pub fn loop_lag(&self) -> Duration {
         let last_ms = self.last_iteration_ms.load(Ordering::Relaxed);
         Duration::from_millis(self.clock.tick().0.saturating_sub(last_ms))
@@ -234,14 +228,12 @@ impl StatusHub {
     }
 
     /// The newest status with its revision; revision 0 if there is none yet.
-    #[must_use]
     pub fn latest(&self, cluster: &str) -> (u64, Option<Arc<ClusterStatus>>) {
         let published = self.lock_published();
         published.statuses.get(cluster).map_or((0, None), |(revision, status)| (*revision, Some(Arc::clone(status))))
     }
 
     /// The state of a watched cluster, in the form that readers get.
-    #[must_use]
     pub fn state(&self, cluster: &WatchedCluster) -> ClusterStateJson {
         let now = self.clock.now();
         let loop_lag = self.loop_lag();
@@ -313,7 +305,6 @@ impl StatusHub {
     }
 
     /// Whether the state of every cluster is known.
-    #[must_use]
     pub fn all_states_known(&self) -> bool {
         let known = |name: &str| {
             self.latest(name).1.is_some_and(|status| HealthLevel::from_status(&status) != HealthLevel::Unknown)
@@ -323,7 +314,6 @@ impl StatusHub {
 
     /// Returns the state of the worst cluster on one line: `prod: Outage: The API cannot be reached at
     /// 192.0.2.100:6443.`
-    #[must_use]
     pub fn worst_state_line(&self) -> String {
         let settings = self.settings();
         let latest = settings.clusters.iter().map(|cluster| (cluster, self.latest(&cluster.name).1));
@@ -338,20 +328,17 @@ impl StatusHub {
     }
 
     /// The newest revision of a cluster's status, or of everything if `cluster` is empty.
-    #[must_use]
     pub fn revision(&self, cluster: &str) -> u64 {
         if cluster.is_empty() { *self.changes.borrow() } else { self.latest(cluster).0 }
     }
 
     /// The records after this revision, each with its own revision, the oldest first.
-    #[must_use]
     pub fn records_after(&self, revision: u64) -> Vec<(u64, Arc<NewRecord>)> {
         let published = self.lock_published();
         published.records.iter().filter(|(record_revision, _)| *record_revision > revision).cloned().collect()
     }
 
     /// Notifies of every change from now on.
-    #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

@@ -154,7 +154,6 @@ pub(crate) struct SimulatedDaemon {
 
 impl SimulatedDaemon {
     /// Creates a stopped instance. The settings must have exactly one cluster.
-    #[must_use]
     pub(crate) fn new(settings: FleetSettings, model: ClusterModel, seed: u64) -> SimulatedDaemon {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         SimulatedDaemon {
@@ -178,7 +177,6 @@ impl SimulatedDaemon {
         }
     }
 
-    #[must_use]
     pub(crate) fn now(&self) -> ClockReading {
         let wall = START_TIME.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_jump_ms);
         ClockReading { mono: self.now, wall: UnixMs(wall) }
@@ -190,12 +188,10 @@ impl SimulatedDaemon {
     }
 
     /// Returns the cluster status, or `None` while defib is not running.
-    #[must_use]
     pub(crate) fn status(&self) -> Option<&ClusterStatus> {
         self.driver.as_ref()?.status(&self.cluster)
     }
 
-    #[must_use]
     pub(crate) fn is_running(&self) -> bool {
         self.driver.is_some()
     }

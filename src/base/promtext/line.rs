@@ -14,7 +14,6 @@ pub struct PrometheusSample<'l> {
 
 impl<'l> PrometheusSample<'l> {
     /// Returns the value of the label `name`. Allocates only if the value contains an escape.
-    #[must_use]
     pub fn label(&self, name: &str) -> Option<Cow<'l, str>> {
         let mut rest = self.labels;
         while let Some((label, value, after)) = next_label(rest) {

@@ -28,7 +28,6 @@ pub struct MetricsScanner<'w> {
 impl<'w> MetricsScanner<'w> {
     /// Creates a scanner for the samples with these names. For a histogram those are `NAME_bucket`, `NAME_sum` and
     /// `NAME_count`.
-    #[must_use]
     pub fn new(names: &[&'w str]) -> MetricsScanner<'w> {
         MetricsScanner { filter: MetricNameFilter::new(names), partial_line: Vec::new(), skipping: false }
     }

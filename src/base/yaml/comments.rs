@@ -5,7 +5,6 @@ use std::path::Path;
 use super::{YamlNode, YamlReader, YamlValue, parse};
 
 /// A warning for each key that has no value and is followed by `#text`. With a space after `#`, it is a real comment.
-#[must_use]
 pub fn commented_value_warnings(file: &Path, source: &str) -> Vec<String> {
     let root = parse(&YamlReader::new(file, source));
     let lines = source.lines().collect::<Vec<_>>();

@@ -26,14 +26,12 @@ pub struct YamlError {
 
 impl YamlError {
     /// Creates a file-level error.
-    #[must_use]
     pub fn for_file(file: &Path, message: String) -> YamlError {
         YamlError { file: file.to_owned(), line: 0, column: 0, message, snippet: String::new() }
     }
 
     /// Creates an error at a position; `source` is the file's text. A likely cause in that line is appended to the
     /// message.
-    #[must_use]
     pub fn at(file: &Path, source: &str, position: SourcePosition, message: String) -> YamlError {
         let line = source.lines().nth(position.line.saturating_sub(1)).unwrap_or_default();
         let message = match find_invisible(line) {

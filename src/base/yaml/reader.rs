@@ -42,7 +42,6 @@ pub struct YamlMap<'n> {
 
 impl<'n> YamlMap<'n> {
     /// Returns the value of `key`; `None` if the key is missing or null.
-    #[must_use]
     pub fn get(&self, key: &str) -> Option<&'n YamlNode> {
         let node = &self.entries.iter().find(|entry| entry.key == key)?.value;
         (!matches!(node.value, YamlValue::Null)).then_some(node)
@@ -51,7 +50,6 @@ impl<'n> YamlMap<'n> {
 
 impl<'a> YamlReader<'a> {
     /// Starts to read a file with this text.
-    #[must_use]
     pub fn new(file: &'a Path, source: &'a str) -> YamlReader<'a> {
         YamlReader {
             file,
@@ -65,7 +63,6 @@ impl<'a> YamlReader<'a> {
     }
 
     /// The file's text.
-    #[must_use]
     pub fn source(&self) -> &'a str {
         self.source
     }

@@ -4,7 +4,6 @@
 const MAX_CHARS: usize = 64;
 
 /// Returns `did you mean "…"` for the most similar of `candidates`; `None` if more than a third of its letters differ.
-#[must_use]
 pub fn did_you_mean<'w>(input: &str, candidates: impl IntoIterator<Item = &'w str>) -> Option<String> {
     closest_match(input, candidates).map(|word| format!("did you mean {word:?}"))
 }
@@ -19,14 +18,12 @@ pub(super) fn closest_match<'w>(input: &str, candidates: impl IntoIterator<Item 
 }
 
 /// Like [`did_you_mean`], but if no word is similar, returns `list_prefix` followed by all words.
-#[must_use]
 pub fn suggest_or_list(input: &str, candidates: &[&str], list_prefix: &str) -> String {
     did_you_mean(input, candidates.iter().copied())
         .unwrap_or_else(|| format!("{list_prefix} {}", candidates.join(", ")))
 }
 
 /// Like [`suggest_or_list`], phrased as the end of a sentence about a word that is not among `candidates`.
-#[must_use]
 pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
     match did_you_mean(input, candidates.iter().copied()) {
         Some(hint) => format!("does not exist; {hint}"),

@@ -29,7 +29,6 @@ pub struct YamlNode {
 impl YamlNode {
     /// Returns the value of a map's key. `None` if the key is missing, null or `""`: kubectl and talosctl treat these
     /// alike.
-    #[must_use]
     pub fn get(&self, key: &str) -> Option<&YamlNode> {
         let YamlValue::Map(entries) = &self.value else { return None };
         let value = &entries.iter().find(|entry| entry.key == key)?.value;
@@ -41,7 +40,6 @@ impl YamlNode {
     }
 
     /// Like [`YamlNode::get`], if the value is a scalar.
-    #[must_use]
     pub fn get_str(&self, key: &str) -> Option<&str> {
         if let YamlValue::Scalar(text) = &self.get(key)?.value { Some(text) } else { None }
     }
@@ -78,7 +76,6 @@ fn find_lone_cr(source: &str) -> Option<SourcePosition> {
 }
 
 /// Parses the source of `walk`. `None` if it is not YAML. Every error is reported to `walk`.
-#[must_use]
 pub fn parse(walk: &YamlReader<'_>) -> Option<YamlNode> {
     if let Some(position) = find_lone_cr(walk.source()) {
         walk.error(position, "a carriage return without a line feed; lines end with a line feed".to_owned());

@@ -29,19 +29,16 @@ const MAX_VALUES: usize = 16;
 const VERSION: u8 = 0xa0;
 
 /// The end of a certificate's validity. None if the bytes are not a certificate.
-#[must_use]
 pub fn not_after(certificate: &[u8]) -> Option<SystemTime> {
     Some(validity(certificate)?.1)
 }
 
 /// Converts a certificate time to the engine's representation. `None` before 1970.
-#[must_use]
 pub fn to_unix_ms(at: SystemTime) -> Option<UnixMs> {
     i64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(UnixMs)
 }
 
 /// The beginning and the end of a certificate's validity. None if the bytes are not a certificate.
-#[must_use]
 pub fn validity(certificate: &[u8]) -> Option<(SystemTime, SystemTime)> {
     let (validity, _) = read_tagged(skip_to_validity(certificate)?, SEQUENCE)?;
     let (tag, from, until) = read_element(validity)?;
@@ -51,13 +48,11 @@ pub fn validity(certificate: &[u8]) -> Option<(SystemTime, SystemTime)> {
 }
 
 /// The organizations of a certificate's subject, in order, at most 16. Empty if the bytes are not a certificate.
-#[must_use]
 pub fn organizations(certificate: &[u8]) -> Vec<String> {
     subject_attributes(certificate, ORGANIZATION)
 }
 
 /// The common name of a certificate's subject. None if it has none, or if the bytes are not a certificate.
-#[must_use]
 pub fn common_name(certificate: &[u8]) -> Option<String> {
     subject_attributes(certificate, COMMON_NAME).into_iter().next()
 }
@@ -84,14 +79,12 @@ fn name_attributes(mut names: &[u8], oid: &[u8]) -> Vec<String> {
 }
 
 /// The subject's name as DER. Certificates that this one signs have it as their issuer.
-#[must_use]
 pub fn subject_der(certificate: &[u8]) -> Option<&[u8]> {
     raw_element(read_tagged(skip_to_validity(certificate)?, SEQUENCE)?.1)
 }
 
 /// Describes the CA that signed a certificate, for display: its name and the start of its key ID. The key ID
 /// distinguishes two CAs of the same name. `None` if the bytes are not a certificate.
-#[must_use]
 pub fn describe_issuer(certificate: &[u8]) -> Option<String> {
     let issuer = read_tagged(skip_to_issuer(certificate)?, SEQUENCE)?.0;
     let name = [COMMON_NAME, ORGANIZATION].into_iter().find_map(|oid| name_attributes(issuer, oid).into_iter().next());
@@ -109,7 +102,6 @@ pub fn describe_issuer(certificate: &[u8]) -> Option<String> {
 }
 
 /// Whether this certificate may sign others: it is a CA.
-#[must_use]
 pub fn is_ca(certificate: &[u8]) -> bool {
     // BasicConstraints { authority BOOLEAN, … }
     let constraints = find_extension(certificate, &[0x55, 0x1d, 0x13]).and_then(|value| read_tagged(value, SEQUENCE));
@@ -117,7 +109,6 @@ pub fn is_ca(certificate: &[u8]) -> bool {
 }
 
 /// The id of the certificate's key. Certificates that this one signs have it as the key id of their issuer.
-#[must_use]
 pub fn subject_key_id(certificate: &[u8]) -> Option<&[u8]> {
     Some(read_tagged(find_extension(certificate, &[0x55, 0x1d, 0x0e])?, OCTET_STRING)?.0)
 }
@@ -152,7 +143,6 @@ fn raw_element(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 /// The algorithm and the public key of a certificate, as DER. None if the bytes are not a certificate.
-#[must_use]
 pub fn public_key(certificate: &[u8]) -> Option<&[u8]> {
     let (_, after_validity) = read_tagged(skip_to_validity(certificate)?, SEQUENCE)?;
     raw_element(read_tagged(after_validity, SEQUENCE)?.1)

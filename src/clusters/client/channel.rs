@@ -84,7 +84,6 @@ impl<Speaker> fmt::Debug for CachedConnection<Speaker> {
 
 impl CachedConnection {
     /// Sends requests through the channel itself. Does not dial yet.
-    #[must_use]
     pub fn new(address: SocketAddr) -> CachedConnection {
         CachedConnection::with_client(address, |channel| Box::pin(ready(Ok(channel))))
     }
@@ -92,7 +91,6 @@ impl CachedConnection {
 
 impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
     /// Sends requests through a client that is built for each connection. Does not dial yet.
-    #[must_use]
     pub fn with_client(
         address: SocketAddr,
         make_client: fn(Channel) -> ClientFuture<Speaker>,
@@ -107,7 +105,6 @@ impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
     }
 
     /// Sets the callback for when the cached connection ends unexpectedly.
-    #[must_use]
     pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> CachedConnection<Speaker> {
         CachedConnection { on_disconnect, ..self }
     }

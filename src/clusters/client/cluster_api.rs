@@ -55,7 +55,6 @@ struct CapiClientState {
 
 impl ClusterApiClient {
     /// Does not open a file or dial yet.
-    #[must_use]
     pub fn new(config: &defib_config::ClusterApiConfig) -> ClusterApiClient {
         let credential = CredentialCache::new(ConfigFileCredential::with_server(&config.management));
         ClusterApiClient {

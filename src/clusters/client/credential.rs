@@ -66,7 +66,6 @@ impl fmt::Debug for ConfigFileCredential {
 
 impl ConfigFileCredential {
     /// The credential in a talosconfig. Nothing is opened yet.
-    #[must_use]
     pub fn new(talos: &TalosCredential) -> ConfigFileCredential {
         let file = talos.talosconfig.clone();
         let context = talos.context.clone();
@@ -74,7 +73,6 @@ impl ConfigFileCredential {
     }
 
     /// The credential of a kubeconfig's user. Nothing is opened yet.
-    #[must_use]
     pub fn from_kubeconfig(user: &KubeconfigUser) -> ConfigFileCredential {
         let file = user.kubeconfig.clone();
         let context = user.context.clone();
@@ -82,7 +80,6 @@ impl ConfigFileCredential {
     }
 
     /// Like [`Self::from_kubeconfig`], with the kubeconfig's server as the endpoint.
-    #[must_use]
     pub fn with_server(user: &KubeconfigUser) -> ConfigFileCredential {
         ConfigFileCredential {
             load: kubeconfig::load_credential_with_server,
@@ -99,7 +96,6 @@ impl ConfigFileCredential {
     }
 
     /// Returns all current errors of the credential; empty if it is usable.
-    #[must_use]
     pub fn errors(&self) -> Vec<CredentialError> {
         match self.files() {
             Ok(files) => files.validate().into_iter().map(CredentialError::Tls).collect(),
@@ -124,7 +120,6 @@ impl ConfigFileCredential {
 }
 
 /// Returns the in-memory credential cache for API servers.
-#[must_use]
 pub fn for_kubernetes(access: &KubernetesCredential) -> CredentialCache {
     match access {
         KubernetesCredential::Pem(credential) => CredentialCache::new(PemCredentialLoader::new(credential)),

@@ -120,7 +120,6 @@ pub struct CredentialStatus {
 
 impl CredentialCache {
     /// Creates the cache without reading the source.
-    #[must_use]
     pub fn new(source: impl CredentialSource) -> CredentialCache {
         CredentialCache { source: Arc::new(source), ttl: CREDENTIAL_TTL, state: Arc::default() }
     }

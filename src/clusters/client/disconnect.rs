@@ -14,7 +14,6 @@ pub struct OnDisconnect(Option<Arc<dyn Fn() + Send + Sync>>);
 
 impl OnDisconnect {
     /// Calls `report` at every unexpected disconnect.
-    #[must_use]
     pub fn new(report: impl Fn() + Send + Sync + 'static) -> OnDisconnect {
         OnDisconnect(Some(Arc::new(report)))
     }

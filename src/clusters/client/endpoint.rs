@@ -58,7 +58,6 @@ struct EndpointState {
 
 impl ControlPlaneEndpoint {
     /// Returns `None` if the cluster has no endpoint. Opens no file and dials no server.
-    #[must_use]
     pub fn new(cluster: &ClusterConfig, credential: Option<Arc<CredentialCache>>) -> Option<ControlPlaneEndpoint> {
         let vip = cluster.vip.clone()?;
         // Talos refuses anonymous requests, and has no such ConfigMap.
@@ -85,7 +84,6 @@ impl ControlPlaneEndpoint {
     }
 
     /// How a request reaches an API server, as far as that is known.
-    #[must_use]
     pub fn path(&self) -> ProbePath {
         let state = self.state();
         let is_load_balancer = match self.vip.provider {

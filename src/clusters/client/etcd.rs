@@ -65,7 +65,6 @@ pub struct EtcdMemberClient {
 
 impl EtcdMemberClient {
     /// Creates a client for the member with this client address. Does not dial yet.
-    #[must_use]
     pub fn new(credential: Arc<CredentialCache>, address: SocketAddr) -> EtcdMemberClient {
         let connection = CachedConnection::with_client(address, |channel| Box::pin(build_client(channel)));
         let has_registry = AtomicBool::new(false);
@@ -73,7 +72,6 @@ impl EtcdMemberClient {
     }
 
     /// Sets the callback for when the cached connection ends unexpectedly.
-    #[must_use]
     pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> EtcdMemberClient {
         EtcdMemberClient { connection: self.connection.on_disconnect(on_disconnect), ..self }
     }

@@ -36,7 +36,6 @@ pub struct MetricsClient {
 
 impl MetricsClient {
     /// Creates a client without connecting. Uses plain HTTP if `credential` is `None`.
-    #[must_use]
     pub fn new(address: SocketAddr, credential: Option<Arc<CredentialCache>>) -> MetricsClient {
         MetricsClient { address, credential }
     }

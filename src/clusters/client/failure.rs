@@ -14,7 +14,6 @@ use tokio::net::TcpStream;
 use super::{CONNECT_TIMEOUT, ProbeError, sanitize_detail, tls};
 
 /// Classifies an I/O error in `stage` as a failure of the server.
-#[must_use]
 pub fn classify_io_error(error: &Error, stage: TimeoutStage) -> ProbeFailure {
     if let Some(error) = tls::as_rustls_error(error) {
         return tls::classify_tls_error(error);

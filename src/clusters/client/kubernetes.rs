@@ -81,7 +81,6 @@ pub struct PresentedCertificate {
 }
 
 impl PresentedCertificate {
-    #[must_use]
     pub fn from_der(der: &[u8]) -> PresentedCertificate {
         let mut sha256 = String::with_capacity(2 * SHA256.output_len());
         for byte in digest(&SHA256, der).as_ref() {
@@ -106,7 +105,6 @@ pub struct ApiServerClient {
 
 impl ApiServerClient {
     /// Creates a client without reading the credential or connecting.
-    #[must_use]
     pub fn new(address: SocketAddr, credential: Arc<CredentialCache>) -> ApiServerClient {
         ApiServerClient {
             address,
@@ -118,7 +116,6 @@ impl ApiServerClient {
     }
 
     /// Sets the callback for when the persistent connection closes unexpectedly.
-    #[must_use]
     pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> ApiServerClient {
         ApiServerClient { on_disconnect, ..self }
     }
@@ -145,7 +142,6 @@ impl ApiServerClient {
     }
 
     /// Returns the `Retry-After` of the most recent response to [`ApiServerClient::get`], if any.
-    #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         Some(self.retry_after_ms.load(Ordering::Relaxed)).filter(|millis| *millis > 0).map(Duration::from_millis)
     }
@@ -414,7 +410,6 @@ impl ApiServerResponse {
     }
 
     /// Converts the response to a failure, for callers that expected another status.
-    #[must_use]
     pub fn into_failure(self) -> ProbeFailure {
         ProbeFailure::Status { code: self.status, detail: sanitize_detail(&self.body) }
     }

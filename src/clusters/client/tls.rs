@@ -238,14 +238,12 @@ impl std::fmt::Debug for PemCredentialLoader {
 
 impl PemCredentialLoader {
     /// Creates a credential from three PEM files, without opening them.
-    #[must_use]
     pub fn new(credential: &PemFilePaths) -> PemCredentialLoader {
         let PemFilePaths { ca, certificate, key } = credential;
         PemCredentialLoader::from_sources([ca, certificate, key].map(|file| PemSource::File(file.clone())))
     }
 
     /// Creates a credential from PEM texts found in `origin`. Errors name that file.
-    #[must_use]
     pub fn from_pem(
         origin: impl Into<PathBuf>,
         ca: Vec<u8>,
@@ -257,7 +255,6 @@ impl PemCredentialLoader {
     }
 
     /// Creates a credential from the CA, the client certificate and its key.
-    #[must_use]
     pub fn from_sources(sources: [PemSource; 3]) -> PemCredentialLoader {
         PemCredentialLoader { sources, loaded: Mutex::default() }
     }
@@ -284,7 +281,6 @@ impl PemCredentialLoader {
     }
 
     /// Returns the metadata of the most recently loaded certificate.
-    #[must_use]
     pub fn metadata(&self) -> CredentialMetadata {
         let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let loaded = loaded.as_ref();
@@ -305,7 +301,6 @@ impl PemCredentialLoader {
 
     /// Returns an error if the most recently loaded certificate is not valid yet. defib still uses it, so that a
     /// slightly slow clock does no harm, but servers may reject it.
-    #[must_use]
     pub fn not_yet_valid_error(&self) -> Option<TlsCredentialError> {
         let (not_before, _) = self.validity()?;
         (not_before > SystemTime::now())
@@ -313,7 +308,6 @@ impl PemCredentialLoader {
     }
 
     /// Returns all current problems of the credential, each with its file. Empty if it is usable.
-    #[must_use]
     pub fn validate(&self) -> Vec<TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
         let mut errors: Vec<TlsCredentialError> = ca.certificates().err().into_iter().collect();

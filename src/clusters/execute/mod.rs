@@ -42,7 +42,6 @@ pub struct StepExecutor {
 
 impl StepExecutor {
     /// Creates an executor that acts through `clients` and reports each step's outcome as an event.
-    #[must_use]
     pub fn new(
         clients: Arc<FleetClients>,
         clock: Clock,
@@ -53,13 +52,11 @@ impl StepExecutor {
     }
 
     /// Returns a copy that uses other clients. Running steps keep the clients that they started with.
-    #[must_use]
     pub fn with_clients(&self, clients: Arc<FleetClients>) -> StepExecutor {
         StepExecutor { clients, ..self.clone() }
     }
 
     /// Returns the calls for which defib must stay connected until they finish.
-    #[must_use]
     pub fn pending_calls(&self) -> &PendingTalosCalls {
         &self.pending_calls
     }
@@ -133,7 +130,6 @@ fn evidence_path(directory: &Path, step: &StepPermit, extension: &str) -> PathBu
 }
 
 /// Returns the stem of a step's file names, up to the dot.
-#[must_use]
 pub fn evidence_file_stem(step: &str) -> String {
     step.replace('/', "_")
 }

@@ -48,7 +48,6 @@ impl PendingTalosCalls {
     }
 
     /// Returns all pending calls.
-    #[must_use]
     pub fn list(&self) -> Vec<PendingTalosCall> {
         self.0.borrow().values().cloned().collect()
     }

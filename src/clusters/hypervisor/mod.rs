@@ -93,7 +93,6 @@ pub struct VmRequest<'a> {
 }
 
 /// Builds the driver for this configuration, without opening files or connections.
-#[must_use]
 pub fn build_driver(settings: &config::HypervisorConfig) -> Arc<dyn HypervisorDriver> {
     Arc::new(proxmox::ProxmoxDriver::new(settings.name.clone(), proxmox::api::ProxmoxClient::new(&settings.proxmox)))
 }

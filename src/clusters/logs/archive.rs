@@ -50,7 +50,6 @@ struct StreamArchive {
 
 impl IncidentLogArchiver {
     /// `bytes_max` is the limit of the whole log directory.
-    #[must_use]
     pub fn new(log_dir: LogDirectory, bytes_max: u64) -> IncidentLogArchiver {
         IncidentLogArchiver { log_dir, bytes_max: bytes_max / ARCHIVE_QUOTA_DIVISOR, open_archives: BTreeMap::new() }
     }

@@ -128,13 +128,11 @@ impl LogLine {
     }
 
     /// Returns the sender's timestamp, capped at the arrival time.
-    #[must_use]
     pub fn event_time_ms(&self) -> i64 {
         self.written_ms.map_or(self.received_ms, |written_ms| written_ms.min(self.received_ms))
     }
 
     /// Returns whether the service, level or text contains `needle`, ignoring case.
-    #[must_use]
     pub fn contains_ignore_case(&self, needle: &str) -> bool {
         needle.is_empty()
             || format!("{} {}: {}", self.service, self.level, self.text).to_lowercase().contains(&needle.to_lowercase())

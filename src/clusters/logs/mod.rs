@@ -45,18 +45,15 @@ pub struct NodeLog(PathBuf);
 
 impl LogDirectory {
     /// Returns the log directory inside the journal directory.
-    #[must_use]
     pub fn in_journal_dir(journal: &Path) -> LogDirectory {
         LogDirectory(journal.join("logs"))
     }
 
-    #[must_use]
     pub fn node_log(&self, cluster: &str, node_log: &str) -> NodeLog {
         NodeLog(self.nodes_dir().join(encode_file_name(cluster)).join(encode_file_name(node_log)))
     }
 
     /// Returns the log for addresses that belong to no node.
-    #[must_use]
     pub fn unknown_senders_log(&self) -> NodeLog {
         NodeLog(self.0.join("unknown"))
     }

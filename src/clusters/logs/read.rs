@@ -32,7 +32,6 @@ struct StreamCursor {
 
 impl NodeLog {
     /// Returns a reader for the lines of `streams` that arrived at or after `since_ms`.
-    #[must_use]
     pub fn read_since(&self, streams: &[LogStream], since_ms: i64) -> LogReader {
         let new_cursor = |&stream: &LogStream| StreamCursor {
             log: self.clone(),
@@ -46,7 +45,6 @@ impl NodeLog {
         LogReader(streams.iter().map(new_cursor).collect())
     }
 
-    #[must_use]
     pub fn read_all(&self) -> LogReader {
         self.read_since(&LogStream::ALL, i64::MIN)
     }

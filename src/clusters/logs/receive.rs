@@ -125,7 +125,6 @@ impl LeakyBucket {
 
 impl LogReceiver {
     /// Creates a receiver. Does not bind any socket.
-    #[must_use]
     pub fn new(logs: LogReceiverConfig, log_dir: LogDirectory, senders: SenderRegistry, clock: Clock) -> LogReceiver {
         let LogReceiverConfig { listen, max_bytes: bytes_max } = logs;
         let health = SubsystemHealthReporter::new(SubsystemKind::Logs, &listen.to_string());

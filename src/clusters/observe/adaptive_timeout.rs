@@ -32,7 +32,6 @@ pub struct ProbeDeadlines {
 
 impl ProbeDeadlines {
     /// The same deadline for both.
-    #[must_use]
     pub fn uniform(total: Duration) -> ProbeDeadlines {
         ProbeDeadlines { first_response: total, total }
     }
@@ -53,7 +52,6 @@ pub struct AdaptiveTimeout {
 impl AdaptiveTimeout {
     /// Returns the deadlines of the next probe. They are short for kinds that must detect a dead process or machine. A
     /// linearizable read may wait for an election, and metrics probes are not urgent.
-    #[must_use]
     pub fn deadlines(&self, kind: ProbeKind) -> ProbeDeadlines {
         let total = kind.deadline();
         match kind {
@@ -97,7 +95,6 @@ impl AdaptiveTimeout {
     }
 
     /// Returns the delay before the next scheduled probe.
-    #[must_use]
     pub fn backoff(&self) -> Duration {
         self.backoff
     }

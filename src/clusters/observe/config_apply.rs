@@ -9,7 +9,6 @@ use defib_engine::time::UnixMs;
 use super::log_time::parse_rfc3339_ms;
 
 /// Returns the time of an apply request, or `None` for any other line.
-#[must_use]
 pub fn parse_apply_time(line: &str) -> Option<UnixMs> {
     let (head, message) = line.split_once("]: ")?;
     let (_, time) = head.split_once('[').filter(|_| message.starts_with("[talos] apply config request: mode "))?;

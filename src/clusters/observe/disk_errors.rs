@@ -42,7 +42,6 @@ impl DiskErrorCollector {
 
     /// Returns one error per device, with its most important line. Ages are relative to `now_unix_ms`. A timestamp in
     /// the future has age 0.
-    #[must_use]
     pub fn finish(self, now_unix_ms: i64) -> Vec<DiskError> {
         self.0.into_iter().map(|(error, at_ms)| DiskError { age: age_at(at_ms, now_unix_ms), ..error }).collect()
     }

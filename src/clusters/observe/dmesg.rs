@@ -135,13 +135,11 @@ impl OomKillCollector {
     }
 
     /// Returns whether some kills name only a cgroup. The node's pod list is needed to resolve those.
-    #[must_use]
     pub fn has_cgroup_victims(&self) -> bool {
         self.by_victim.keys().any(|victim| matches!(victim, OomVictim::Cgroup(_)))
     }
 
     /// Returns the kills, oldest first. Ages are relative to `now_unix_ms`. A timestamp in the future has age 0.
-    #[must_use]
     pub fn finish(self, pods: &[PodContainer], now_unix_ms: i64) -> KernelLog {
         let to_oom_kill = |process: &str, to_oom_kill: OomKillRecord| OomKill {
             process: process.to_owned(),

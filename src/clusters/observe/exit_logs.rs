@@ -52,7 +52,6 @@ const NO_LEADER_PATTERNS: [&str; 3] =
     ["etcdserver: no leader", "etcdserver: request timed out", "etcdserver: leader changed"];
 
 /// Returns why the container exited, or `None` if no line has the runtime's format. Ages are relative to `now_unix_ms`.
-#[must_use]
 pub fn parse_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
     let lines: Vec<(i64, &str)> =
         log.lines().filter(|line| line.len() <= MAX_LINE_BYTES).filter_map(parse_line).collect();
@@ -78,7 +77,6 @@ pub fn parse_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
 
 /// Corrects the exit cause with the exit code in the runtime's log. Talos's pod status also has the code, but is not
 /// updated while no API server responds.
-#[must_use]
 pub fn apply_exit_code(exit: ContainerExit, container_id: &str, runtime_log: &str) -> ContainerExit {
     // The container's own exit event has its ID twice. The event of an exec has a different second ID.
     let is_container_exit = |line: &&str| line.contains("exit event") && line.matches(container_id).count() >= 2;

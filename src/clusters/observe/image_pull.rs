@@ -24,7 +24,6 @@ struct ImagePullEvent {
 
 /// Merges the runtime's log into the kubelet log facts. A pull that started later is the reason why the pod is not
 /// running. A pull that finished later clears an image error.
-#[must_use]
 pub fn merge_runtime_log(kubelet_log: KubeletLog, runtime_log: &str, now_unix_ms: i64) -> KubeletLog {
     let Some(pull) = runtime_log.lines().filter_map(|line| parse_pull_event(line, now_unix_ms)).next_back() else {
         return kubelet_log;

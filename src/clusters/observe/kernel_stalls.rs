@@ -72,7 +72,6 @@ impl StallCollector {
     }
 
     /// Returns the stalls, with ages relative to `now_unix_ms`.
-    #[must_use]
     pub fn finish(self, now_unix_ms: i64) -> Vec<KernelStall> {
         let stall = |(kind, (line, at_ms))| KernelStall { kind, line, age: age_at(at_ms, now_unix_ms) };
         self.0.into_iter().map(stall).collect()

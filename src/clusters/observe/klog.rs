@@ -30,7 +30,6 @@ const KUBELET_START_MESSAGE: &str = "Starting kubelet main sync loop";
 /// Returns the newest back-off of the container `kube-apiserver` in `kube-system`, and the newest reason why that pod
 /// is not running, unless a later line about the pod supersedes it. Ages are relative to `now_unix_ms`. A timestamp in
 /// the future has age 0.
-#[must_use]
 pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
     let mut backoff: Option<BackoffSpan> = None;
     let mut pod_error: Option<(PodStartFailure, i64)> = None;

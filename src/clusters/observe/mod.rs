@@ -119,13 +119,11 @@ enum ProbeClient {
 
 impl ClusterObserver {
     /// Creates a client for every configured probe. Opens no files or connections.
-    #[must_use]
     pub fn new(clusters: &[ClusterConfig], canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
         ClusterObserver::with_clients(Arc::new(FleetClients::new(clusters)), canaries, clock)
     }
 
     /// Like [`Self::new`], but uses shared clients.
-    #[must_use]
     pub fn with_clients(clients: Arc<FleetClients>, canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
         let mut probes = BTreeMap::new();
         let mut add = |target, kind, path, client| {
@@ -175,7 +173,6 @@ impl ClusterObserver {
     }
 
     /// Returns all configured probes, sorted.
-    #[must_use]
     pub fn probe_requests(&self) -> Vec<(ProbeTarget, ProbePath, ProbeKind)> {
         self.probes.iter().map(|((target, kind), probe)| (target.clone(), probe.path, *kind)).collect()
     }
@@ -189,7 +186,6 @@ impl ClusterObserver {
     }
 
     /// Returns the clock that timestamps observations.
-    #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
     }

@@ -33,18 +33,15 @@ struct SnapshotFile {
 
 impl SnapshotDirectory {
     /// Does not access the disk.
-    #[must_use]
     pub fn new(cluster: &str, schedule: &SnapshotSchedule) -> SnapshotDirectory {
         SnapshotDirectory { cluster: cluster.to_owned(), schedule: schedule.clone(), last_error: Mutex::default() }
     }
 
-    #[must_use]
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
     /// Returns the interval between snapshots.
-    #[must_use]
     pub fn interval(&self) -> Duration {
         self.schedule.interval
     }

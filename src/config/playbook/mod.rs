@@ -50,13 +50,11 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
 ];
 
 /// Returns the YAML of the built-in playbook with this name.
-#[must_use]
 pub fn builtin_text(name: &str) -> Option<&'static str> {
     BUILTIN_PLAYBOOKS.iter().find(|(builtin, _)| *builtin == name).map(|(_, text)| *text)
 }
 
 /// Returns a one-sentence summary of a built-in playbook: the first paragraph of its file.
-#[must_use]
 pub fn builtin_summary(name: &str) -> Option<String> {
     let lines: Vec<&str> = builtin_text(name)?.lines().map_while(|line| line.strip_prefix("# ")).collect();
     Some(lines.join(" "))
@@ -84,7 +82,6 @@ pub struct PlaybookSource {
 
 impl PlaybookSource {
     /// Returns whether the playbook is embedded in the binary.
-    #[must_use]
     pub fn is_builtin(&self) -> bool {
         self.file.starts_with("shipped") && is_builtin(&self.playbook)
     }
@@ -191,7 +188,6 @@ fn priority_key(playbook: &Playbook) -> (bool, ActionClass, u8, StackLayer) {
 }
 
 /// Returns a warning about directory entries that are not loaded as playbooks, or `None` if there are none.
-#[must_use]
 pub fn skipped_files_warning(dir: &Path) -> Option<String> {
     let entries = std::fs::read_dir(dir).ok()?.flatten().take(MAX_ENTRIES_SCANNED).map(|entry| entry.path());
     let mut ignored: Vec<PathBuf> = entries.filter(|path| !is_hidden(path) && !is_playbook_file(path)).collect();

@@ -83,7 +83,6 @@ fn migrate_renamed_key(mut root: YamlNode) -> YamlNode {
 }
 
 /// Returns a warning if a valid playbook still uses a deprecated key name.
-#[must_use]
 pub fn deprecation_warning(playbook: &Playbook) -> Option<String> {
     let (old, new) = RENAMED_KEY;
     let root = yaml::parse(&YamlReader::new(Path::new(&playbook.name), &playbook.source))?;
@@ -208,7 +207,6 @@ fn limits_error(per_node: &RateLimit, per_cluster: &RateLimit) -> Option<String>
 }
 
 /// Lints a playbook's limits and timing against these thresholds. A file with such errors would be rejected.
-#[must_use]
 pub fn lint_playbook(playbook: &Playbook, thresholds: &ThresholdOverrides) -> Vec<String> {
     if playbook.is_read_only() {
         return Vec::new();

@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 use super::read::{DEFAULT_VETO, MAX_CLEARED_FINDINGS, MAX_REQUIREMENTS, MAX_STEPS, PLAYBOOK_KEYS, RENAMED_KEY};
 
 /// The schema, as JSON Schema 2020-12.
-#[must_use]
 pub fn playbook_schema() -> Value {
     let findings: Vec<&str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
     let required: Vec<&str> = PLAYBOOK_KEYS

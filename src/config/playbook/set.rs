@@ -63,7 +63,6 @@ pub(super) fn lint_set(
 
 /// Returns the custom playbook to which this built-in one yields, if any. defib never starts a yielding playbook
 /// automatically.
-#[must_use]
 pub fn superseded_by<'a>(playbooks: &'a [Playbook], playbook: &'a Playbook) -> Option<&'a Playbook> {
     playbooks.iter().find(|candidate| {
         conflicts_with(playbooks.iter(), playbook, candidate) && !is_builtin(candidate) && is_builtin(playbook)

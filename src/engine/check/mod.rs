@@ -78,7 +78,6 @@ pub struct GuardSet {
 
 impl GuardSet {
     /// Returns all guards except the named one, or `None` if there is no such guard.
-    #[must_use]
     pub fn all_but(name: &str) -> Option<GuardSet> {
         let disabled = GUARDS.iter().find(|guard| guard.name == name)?.name;
         Some(GuardSet { disabled: Some(disabled) })
@@ -86,13 +85,11 @@ impl GuardSet {
 
     /// Returns the guards for replaying a recording with these sources. Talos probes without the identity probe occur
     /// only in recordings from a version that had neither that probe nor its guard.
-    #[must_use]
     pub fn of_recording(sources: &BTreeSet<ProbeKind>) -> GuardSet {
         let is_legacy = sources.contains(&ProbeKind::TalosServices) && !sources.contains(&ProbeKind::TalosIdentity);
         GuardSet { disabled: is_legacy.then_some(identity::CHECK.name) }
     }
 
-    #[must_use]
     pub fn disabled_guard(self) -> Option<&'static str> {
         self.disabled
     }
@@ -132,7 +129,6 @@ pub static REQUIREMENTS: &[&SafetyCheck] = &[
     &vm_starved::CHECK,
 ];
 
-#[must_use]
 pub fn find_requirement(name: &str) -> Option<&'static SafetyCheck> {
     REQUIREMENTS.iter().copied().find(|check| check.name == name)
 }
@@ -205,7 +201,6 @@ pub struct OtherRun<'a> {
 
 impl CheckContext<'_> {
     /// Returns the target node as a probe target.
-    #[must_use]
     pub fn probe_target(&self) -> ProbeTarget {
         self.view.node_target(self.target_node)
     }
@@ -216,7 +211,6 @@ impl CheckContext<'_> {
 
     /// Returns the unblock condition for a check that waits on this probe: a fresh result, or a configured source if
     /// there is none.
-    #[must_use]
     pub fn wait_for_probe(&self, kind: ProbeKind) -> UnblockCondition {
         if self.view.settings.enabled_probes.contains(&kind) {
             UnblockCondition::FreshProbe(kind)
@@ -237,7 +231,6 @@ impl CheckContext<'_> {
     }
 
     /// Returns the probes that must be fresh: those of the finding and of every guard and requirement.
-    #[must_use]
     pub fn collect_required_probes(&self) -> Vec<(ProbeTarget, ProbeKind)> {
         let finding_probes = self.playbook.trigger.finding.required_probes(&self.view, self.target_node).into_iter();
         let check_probes = self.checks().flat_map(|(check, _)| (check.required_probes)(self));
@@ -248,7 +241,6 @@ impl CheckContext<'_> {
     }
 
     /// Evaluates every check and collects the passes and blockers.
-    #[must_use]
     pub fn evaluate(&self) -> CheckResults {
         let mut results = CheckResults::default();
         for (check, duration) in self.checks() {

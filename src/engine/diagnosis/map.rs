@@ -126,7 +126,6 @@ static TRANSITIVE_DEPENDENCIES: LazyLock<Vec<Vec<bool>>> = LazyLock::new(|| {
 
 impl Component {
     /// Returns this component's entry in the causal map.
-    #[must_use]
     pub fn spec(self) -> &'static ComponentSpec {
         // The macro makes `COMPONENTS` and `Component` in the same order.
         &COMPONENTS[self as usize]
@@ -161,7 +160,6 @@ pub enum FailureMode {
 }
 
 impl FailureMode {
-    #[must_use]
     pub fn stops_dependents(self) -> bool {
         matches!(
             self,
@@ -287,7 +285,6 @@ pub static LINK_OVERRIDES: &[LinkOverride] = &[
 ];
 
 /// Returns the condition under which `cause` explains `effect`, or `None` if it never does.
-#[must_use]
 pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<CausalLink> {
     let contains =
         |rules: &[&DiagnosisRule], rule: &DiagnosisRule| rules.iter().any(|candidate| std::ptr::eq(*candidate, rule));

@@ -37,7 +37,6 @@ pub struct MemoryAdvice<'a> {
 
 impl<'a> MemoryAdvice<'a> {
     /// Computes the advice from the total that the kernel reports and the last OOM kill, if any.
-    #[must_use]
     pub fn new(kill: Option<&'a OomKill>, total_bytes: u64) -> MemoryAdvice<'a> {
         let current_bytes = nominal_size(total_bytes);
         let victim_bytes = kill.map_or(0, |kill| kill.rss_bytes);
@@ -85,7 +84,6 @@ impl<'a> MemoryAdvice<'a> {
 /// Returns what to do after an OOM kill, as a sentence without its full stop: `Give cp1 more memory, 3 GiB → 5 GiB: API
 /// server 1.5, etcd 0.4, others 0.9`. `total_bytes` is the total that the kernel reports. If a pod reached its own
 /// limit, the sentence is about that limit.
-#[must_use]
 pub fn format_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
     let Some(limit) = reached_pod_limit(kill) else {
         return format!("Give {node} more memory, {}", MemoryAdvice::new(Some(kill), total_bytes).summary());
@@ -95,7 +93,6 @@ pub fn format_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
 }
 
 /// The limit of the killed process's pod, if the pod reached it.
-#[must_use]
 pub fn reached_pod_limit(kill: &OomKill) -> Option<u64> {
     kill.report.as_ref().filter(|report| report.scope == OomScope::Pod)?.limit_bytes
 }
@@ -182,7 +179,6 @@ pub(crate) fn describe_growth(view: &ClusterView<'_>, node: &NodeName, ago: Dura
 }
 
 /// Describes why the kernel chose this process, as a sentence suffix. Empty if the log does not say.
-#[must_use]
 pub fn describe_victim_choice(kill: &OomKill) -> String {
     if let Some(limit) = reached_pod_limit(kill) {
         return format!("; it reached its own limit of {} MiB", limit / MIB);

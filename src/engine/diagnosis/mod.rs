@@ -159,13 +159,11 @@ pub const ETCD_NO_LEADER: &str = etcd::no_leader::RULE.name;
 pub const NODE_NOT_READY: &str = machine::node_not_ready::RULE.name;
 
 /// Looks up a rule by its public name.
-#[must_use]
 pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
     ALL_RULES.iter().copied().find(|rule| rule.name == name)
 }
 
 /// Whether the finding with this public name has [`RuleTag::HidesState`].
-#[must_use]
 pub fn limits_visibility(name: &str) -> bool {
     find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::HidesState))
 }

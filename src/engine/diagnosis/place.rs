@@ -136,7 +136,6 @@ enum TemplateValue<'a> {
 
 impl TemplateVars<'_> {
     /// Whether the step is still necessary, as far as is known.
-    #[must_use]
     pub fn is_step_needed(&self, step: &str) -> bool {
         let is_empty_in_step =
             |placeholder: &Placeholder| step.contains(placeholder.token) && self.value(*placeholder) == Some("");
@@ -148,7 +147,6 @@ impl TemplateVars<'_> {
     }
 
     /// Returns the text with every placeholder substituted.
-    #[must_use]
     pub fn render(&self, text: &str) -> String {
         // Talos cannot find a node by defib's name for it.
         let address_fallback = self.node.map_or_else(|| "ADDRESS".to_owned(), |node| format!("ADDRESS-OF-{node}"));

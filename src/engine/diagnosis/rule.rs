@@ -79,13 +79,11 @@ pub enum OutageImpact {
 }
 
 impl DiagnosisRule {
-    #[must_use]
     pub fn has_tag(&self, tag: RuleTag) -> bool {
         self.tags.contains(&tag)
     }
 
     /// Returns the user impact and its reason, or `None` if the finding is not an outage.
-    #[must_use]
     pub fn outage_impact(&self) -> Option<(OutageImpact, &'static str)> {
         self.tags
             .iter()
@@ -93,25 +91,21 @@ impl DiagnosisRule {
     }
 
     /// Returns the layer of the rule's component.
-    #[must_use]
     pub fn layer(&self) -> StackLayer {
         self.component.spec().layer
     }
 
     /// Returns the operator's steps for machines with or without Talos.
-    #[must_use]
     pub fn steps(&self, talos: bool) -> &'static [&'static str] {
         if talos || self.non_talos_steps.is_empty() { self.next_steps } else { self.non_talos_steps }
     }
 
     /// Whether the operator's steps contain VM IDs.
-    #[must_use]
     pub fn needs_vm_ids(&self) -> bool {
         self.next_steps.iter().any(|step| ["{vm}", "{neighbour}", PRIORITISE].iter().any(|token| step.contains(token)))
     }
 
     /// Renders the title for the first node, and appends the other nodes.
-    #[must_use]
     pub fn render_title(&self, nodes: &[&str]) -> String {
         let (first, others) = nodes.split_first().map_or((None, nodes), |(first, others)| (Some(*first), others));
         let title = TemplateVars { node: first, ..TemplateVars::default() }.render(self.title);
@@ -119,7 +113,6 @@ impl DiagnosisRule {
     }
 
     /// Returns the key of this rule's finding for the node, or for the cluster if the rule is cluster-scoped.
-    #[must_use]
     pub fn finding_key(&self, node: &NodeName) -> FindingKey {
         let subject = match self.scope {
             RuleScope::Node => FindingSubject::Node(node.clone()),
@@ -129,7 +122,6 @@ impl DiagnosisRule {
     }
 
     /// Returns the probes that the rule reads for this node: those of the node, of the cluster, or of every node.
-    #[must_use]
     pub fn required_probes(&self, view: &ClusterView<'_>, node: &NodeName) -> Vec<(ProbeTarget, ProbeKind)> {
         let nodes = match self.scope {
             RuleScope::Node => std::slice::from_ref(node),

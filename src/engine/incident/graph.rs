@@ -78,7 +78,6 @@ pub struct FindingGraph {
 impl FindingGraph {
     /// Builds the graph from journal records, for a cluster of `node_count` nodes. The journal does not record how
     /// recent or severe a warning was, so each explains whatever it can: pass only findings that belonged together.
-    #[must_use]
     pub fn from_journal<'a>(since: &'a BTreeMap<FindingKey, MonotonicTime>, node_count: usize) -> FindingGraph {
         let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
             let rule = diagnosis::find_rule(key.rule)?;
@@ -175,13 +174,11 @@ impl FindingGraph {
     }
 
     /// Every open finding that explains this one.
-    #[must_use]
     pub fn causes(&self, effect: &FindingKey) -> &[FindingKey] {
         self.links.get(effect).map_or(&[], |(_, causes)| causes)
     }
 
     /// Returns the causes of `effect` that explain none of its other causes.
-    #[must_use]
     pub fn direct_causes(&self, effect: &FindingKey) -> Vec<FindingKey> {
         let causes = self.causes(effect);
         causes.iter().filter(|cause| causes.iter().all(|peer| !self.causes(peer).contains(cause))).cloned().collect()

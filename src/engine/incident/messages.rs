@@ -9,7 +9,6 @@ use crate::time::{HumanDuration, MonotonicTime};
 
 impl Incident {
     /// Returns a text such as `again, the 12th time in 7m`, or `None` for the first occurrence.
-    #[must_use]
     pub fn describe_recurrence(&self) -> Option<String> {
         let suffix = match (self.open_count % 10, self.open_count % 100) {
             (_, 11..=13) => "th",

@@ -12,7 +12,6 @@ use crate::observation::{ClusterId, NodeName};
 use crate::time::ClockReading;
 
 /// Whether the reservation of this action is kept permanently.
-#[must_use]
 pub fn is_permanent(action: &str) -> bool {
     action == VmOperation::Prioritise.name()
 }
@@ -26,7 +25,6 @@ impl Reservation {
 impl ActionLedger {
     /// Returns how long ago a node's VM last got a larger CPU share, or may have; `None` if never. A running step does
     /// not count yet.
-    #[must_use]
     pub fn cpu_share_raise_age(&self, cluster: &ClusterId, node: &NodeName, now: ClockReading) -> Option<Duration> {
         let node_rows =
             self.entries.iter().filter(|row| row.reservation.cluster == *cluster && row.reservation.node == *node);

@@ -18,7 +18,6 @@ pub struct ServerCertificate {
 
 /// Returns how long before its expiry a certificate should have been renewed: `default_margin`, but at most a quarter
 /// of its lifetime. One-day certificates are renewed automatically, usually after half of it.
-#[must_use]
 pub fn renewal_margin(default_margin: Duration, lifetime: Option<Duration>) -> Duration {
     lifetime.map_or(default_margin, |lifetime| default_margin.min(lifetime / 4))
 }
@@ -38,7 +37,6 @@ pub enum TlsServer {
 
 impl TlsServer {
     /// Returns the display name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             TlsServer::Apiserver => "API server",

@@ -28,7 +28,6 @@ impl ClusterChange {
     pub const LOOKBACK: Duration = Duration::from_secs(3_600);
 
     /// Whether it may have happened in the hour before this time.
-    #[must_use]
     pub fn may_precede(&self, fault: UnixMs) -> bool {
         self.earliest <= fault && self.latest >= fault.before(Self::LOOKBACK)
     }
@@ -62,7 +61,6 @@ impl ChangeKind {
     ];
 
     /// Its name in the journal.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             ChangeKind::Workloads => "workloads",
@@ -75,7 +73,6 @@ impl ChangeKind {
     }
 
     /// Returns the kind with this name.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<ChangeKind> {
         ChangeKind::ALL.into_iter().find(|kind| kind.name() == name)
     }

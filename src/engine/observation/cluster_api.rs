@@ -30,7 +30,6 @@ pub enum MachineReplacement {
 
 impl ClusterApiState {
     /// A controller takes the node out of the cluster, or has done so.
-    #[must_use]
     pub fn is_removed(&self) -> bool {
         matches!(self.replacement, Some(MachineReplacement::Deleting | MachineReplacement::Deleted))
     }

@@ -38,13 +38,11 @@ pub enum ExitCause {
 impl ExitCause {
     /// Whether the API server will exit again after every restart. A lost etcd may return by itself, and without an
     /// error in the log nothing is known.
-    #[must_use]
     pub fn is_persistent(self) -> bool {
         !matches!(self, ExitCause::Etcd | ExitCause::NoErrorLogged | ExitCause::Killed)
     }
 
     /// Returns a phrase that follows `the API server of cp1`.
-    #[must_use]
     pub fn description(self) -> &'static str {
         match self {
             ExitCause::Etcd => "could not reach etcd",

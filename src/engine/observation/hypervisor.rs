@@ -115,19 +115,16 @@ impl HypervisorHost {
     pub const MAX_OTHER_HOSTS: usize = 8;
 
     /// Memory in use, in percent.
-    #[must_use]
     pub fn memory_percent(&self) -> Option<f64> {
         percent(self.memory_used_bytes, self.memory_total_bytes)
     }
 
     /// The sum of the memory of all running guests, in percent of the host's memory.
-    #[must_use]
     pub fn memory_allocated_percent(&self) -> Option<f64> {
         percent(self.memory_allocated_bytes, self.memory_total_bytes)
     }
 
     /// Returns the vCPUs of all running guests per hardware thread.
-    #[must_use]
     pub fn cpu_overcommit_ratio(&self) -> Option<f64> {
         percent(self.cpus_allocated, self.cpus).map(|percent| percent / 100.0)
     }
@@ -197,25 +194,21 @@ impl VirtualMachine {
     pub const PEGGED_FROM_PERCENT: f64 = 98.0;
 
     /// Its CPU use; `None`: unknown.
-    #[must_use]
     pub fn cpu_usage(&self) -> Option<f64> {
         self.cpu_percent.filter(|percent| *percent > 0.0)
     }
 
     /// Returns the share of time in which it waited for a CPU, if known.
-    #[must_use]
     pub fn cpu_pressure(&self) -> Option<f64> {
         self.pressure_cpu_percent.filter(|percent| *percent > 0.0)
     }
 
     /// A task deletes it with its disks.
-    #[must_use]
     pub fn is_being_destroyed(&self) -> bool {
         self.task.as_deref() == Some("qmdestroy")
     }
 
     /// A task reboots or resets it.
-    #[must_use]
     pub fn is_being_restarted(&self) -> bool {
         matches!(self.task.as_deref(), Some("qmreboot" | "qmreset"))
     }
@@ -231,7 +224,6 @@ impl VirtualMachine {
     }
 
     /// Describes why the VM looks unhealthy to its hypervisor; `None` if it runs normally, or its state is unknown.
-    #[must_use]
     pub fn describe_problem(&self) -> Option<String> {
         match (&self.state, self.cpu_usage()) {
             (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_PERCENT => {
@@ -267,7 +259,6 @@ pub enum VmActivity<'a> {
 
 impl VmActivity<'_> {
     /// Whether it is a backup. A backup blocks every step except one: a paused VM can be resumed.
-    #[must_use]
     pub fn is_backup(self) -> bool {
         matches!(self, VmActivity::Lock("backup") | VmActivity::Task("vzdump"))
     }
@@ -314,13 +305,11 @@ pub enum VmState {
 
 impl VmState {
     /// Whether it is off, so that it must be started, not resumed.
-    #[must_use]
     pub fn is_off(&self) -> bool {
         matches!(self, VmState::Stopped | VmState::ShutDown)
     }
 
     /// Whether it is paused and continues where it stopped as soon as it is resumed.
-    #[must_use]
     pub fn is_resumable(&self) -> bool {
         matches!(self, VmState::Paused | VmState::Prelaunch | VmState::Suspended)
     }

@@ -19,13 +19,11 @@ pub struct MachineIdentity {
 
 impl MachineIdentity {
     /// Whether its host name is that of this node.
-    #[must_use]
     pub fn matches_node(&self, node: &str) -> bool {
         same_host(&self.host_name, node)
     }
 
     /// Whether its certificate names the machine itself, or has no name.
-    #[must_use]
     pub fn has_matching_certificate(&self) -> bool {
         self.certificate_name.is_empty() || same_host(&self.certificate_name, &self.host_name)
     }

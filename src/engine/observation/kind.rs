@@ -385,7 +385,6 @@ probe_facts! {
 
 impl ProbeKind {
     /// Its row in the table.
-    #[must_use]
     pub fn spec(self) -> &'static ProbeSpec {
         // The macro makes `PROBES` and `ProbeKind` in the same order.
         &PROBES[self as usize]
@@ -412,32 +411,27 @@ impl ProbeKind {
     }
 
     /// The public name; see [`ProbeSpec::name`].
-    #[must_use]
     pub fn name(self) -> &'static str {
         self.spec().name
     }
 
     /// The subject of the probe; see [`ProbeSpec::noun`].
-    #[must_use]
     pub fn noun(self) -> &'static str {
         self.spec().noun
     }
 
     /// The kind with this public name.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<ProbeKind> {
         PROBES.iter().find(|spec| spec.name == name).map(|spec| spec.kind)
     }
 
     /// Whether the probe is useful without a credential: it still shows whether the port accepts connections. Each of
     /// these three kinds probes one server. Every control plane has these servers, and only some have Talos.
-    #[must_use]
     pub fn works_without_credential(self) -> bool {
         matches!(self, ProbeKind::Apiserver | ProbeKind::Vip | ProbeKind::EtcdStatus)
     }
 
     /// The configuration keys that enable this kind; `None`: there is no such key.
-    #[must_use]
     pub fn config_keys(self) -> Option<&'static str> {
         let spec = self.spec();
         match spec.requires {
@@ -458,13 +452,11 @@ impl ProbeKind {
     }
 
     /// See [`ProbeSpec::interval`].
-    #[must_use]
     pub fn interval(self) -> Duration {
         self.spec().interval
     }
 
     /// Returns how long a result stays valid while Talos's watches report no change; `None` if every round probes.
-    #[must_use]
     pub fn watch_validity(self) -> Option<Duration> {
         match self {
             ProbeKind::TalosServices | ProbeKind::TalosContainers => Some(ms(60_000)),
@@ -474,25 +466,21 @@ impl ProbeKind {
     }
 
     /// See [`ProbeSpec::deadline`].
-    #[must_use]
     pub fn deadline(self) -> Duration {
         self.spec().deadline
     }
 
     /// How old an observation of this kind may be before it counts as unknown: two intervals and a deadline.
-    #[must_use]
     pub fn max_age(self) -> Duration {
         self.interval() * 2 + self.deadline()
     }
 
     /// Its facts without content; see [`ProbeSpec::empty_facts`].
-    #[must_use]
     pub fn empty_facts(self) -> ProbeData {
         (self.spec().empty_facts)()
     }
 
     /// The targets of this kind in a cluster with these nodes. Network check addresses belong to no cluster.
-    #[must_use]
     pub fn targets(self, cluster: &ClusterId, nodes: &[NodeName]) -> Vec<ProbeTarget> {
         match self.spec().scope {
             ProbeScope::Node | ProbeScope::NodesOfHost => {

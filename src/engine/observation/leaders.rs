@@ -19,7 +19,6 @@ pub struct LeaderLeases {
 
 impl LeaderLeases {
     /// Returns how long ago this component's lease was renewed. `name` is the name of its container.
-    #[must_use]
     pub fn renewed_ago(&self, name: &str) -> Option<Duration> {
         match name {
             SCHEDULER => self.scheduler,

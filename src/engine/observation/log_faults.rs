@@ -33,7 +33,6 @@ pub enum PodStartProblem {
 
 impl PodStartProblem {
     /// Returns a phrase that follows `the kubelet of cp1`.
-    #[must_use]
     pub fn description(self) -> &'static str {
         match self {
             PodStartProblem::Image => "cannot get the image of its API server",
@@ -48,7 +47,6 @@ impl PodStartProblem {
     /// How long the reason stays valid after its last log line, if there is no newer one. A kubelet repeats an error at
     /// every attempt, so at least every 5 minutes. It logs only once that it does not admit a pod. Its runtime logs
     /// only once that a pull begins.
-    #[must_use]
     pub fn validity(self) -> Duration {
         match self {
             PodStartProblem::Image | PodStartProblem::Sandbox | PodStartProblem::Creation | PodStartProblem::Start => {
@@ -86,7 +84,6 @@ pub struct KernelStall {
 impl KernelStall {
     /// How long it had lasted when the kernel wrote the line, if the line says so: `stuck for 22s!`, `blocked for more
     /// than 122 seconds`.
-    #[must_use]
     pub fn duration(&self) -> Duration {
         let split = ["stuck for ", "blocked for more than "].iter().find_map(|marker| self.line.split_once(marker));
         let seconds =

@@ -51,7 +51,6 @@ impl NodeLeases {
 
     /// Whether at least two thirds of the active leases stopped together. If only one stopped, its own kubelet is the
     /// cause.
-    #[must_use]
     pub fn most_stopped(&self) -> bool {
         self.stopped > 1 && self.stopped.saturating_mul(3) >= self.active.saturating_mul(2)
     }

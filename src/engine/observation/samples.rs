@@ -140,7 +140,6 @@ pub struct CpuTimes {
 
 impl CpuTimes {
     /// The sum of all of them.
-    #[must_use]
     pub fn total_s(&self) -> f64 {
         self.user_s
             + self.nice_s

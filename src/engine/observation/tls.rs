@@ -23,7 +23,6 @@ pub enum TlsFault {
 impl TlsFault {
     /// Whether both have the same cause. Two expired certificates always do, whatever their dates. Two unknown CAs do
     /// only if they are the same CA.
-    #[must_use]
     pub fn has_same_cause(&self, other: &TlsFault) -> bool {
         match (self, other) {
             (TlsFault::UnknownAuthority(issuer), TlsFault::UnknownAuthority(other_issuer)) => issuer == other_issuer,

@@ -21,7 +21,6 @@ pub struct UnexpectedVipServer {
 
 impl<'a> ClusterView<'a> {
     /// The port of the control plane endpoint, if the endpoint is a load balancer. Then no node counts as its holder.
-    #[must_use]
     pub fn load_balancer_port(&self) -> Option<u16> {
         match self.store.latest(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
             ProbePath::LoadBalancer(port) => Some(port),
@@ -32,7 +31,6 @@ impl<'a> ClusterView<'a> {
     /// Returns the node whose API server would be responsible for a lost VIP. That is the only node of a single-node
     /// cluster, or else the last holder once another API server has been ready long enough to have taken over the VIP.
     /// `None` if it could be any node, or is unknown.
-    #[must_use]
     pub fn node_blocking_vip(&self) -> Option<&'a NodeName> {
         if let [only] = self.nodes() {
             return Some(only);
@@ -60,7 +58,6 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
-    #[must_use]
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
         match self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).facts() {
             Some(_) => self.store.windows.vip_holder(),
@@ -69,7 +66,6 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.
-    #[must_use]
     pub fn vip_holder_from_talos(&self) -> Option<&'a NodeName> {
         let holds_vip =
             |node: &&NodeName| self.get::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true));
@@ -79,7 +75,6 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the server that responds at the VIP if it is not a known API server of this cluster. `None` if it is
     /// one, or if nothing responds.
-    #[must_use]
     pub fn unexpected_vip_server(&self) -> Option<UnexpectedVipServer> {
         let lookup = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
         let cluster_node = |description: String| Some(UnexpectedVipServer { is_cluster_node: true, description });

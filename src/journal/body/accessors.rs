@@ -11,7 +11,6 @@ use crate::row::IntentOutcome;
 
 impl IncidentBody {
     /// Whether it is in this state.
-    #[must_use]
     pub fn has_state(&self, state: IncidentState) -> bool {
         self.state == state.to_string()
     }
@@ -19,19 +18,16 @@ impl IncidentBody {
 
 impl OutcomeBody {
     /// Whether the step only saved logs.
-    #[must_use]
     pub fn is_evidence(&self) -> bool {
         self.action.starts_with(&Action::CollectEvidence.to_string())
     }
 
     /// Whether the step gave the VM priority on its host.
-    #[must_use]
     pub fn is_prioritised(&self) -> bool {
         self.action.starts_with(VmOperation::Prioritise.name()) && self.outcome() == Some(IntentOutcome::Done)
     }
 
     /// The step's outcome; `None` if this version does not know the value.
-    #[must_use]
     pub fn outcome(&self) -> Option<IntentOutcome> {
         IntentOutcome::from_name(&self.outcome)
     }
@@ -39,7 +35,6 @@ impl OutcomeBody {
 
 impl RunBody {
     /// The run's outcome; `None` if this version does not know the value.
-    #[must_use]
     pub fn outcome(&self) -> Option<RunOutcome> {
         RunOutcome::from_name(&self.state)
     }
@@ -47,7 +42,6 @@ impl RunBody {
 
 impl CommandBody {
     /// When the command was issued, as the machine's uptime, if that was known.
-    #[must_use]
     pub fn issued_at(&self) -> Option<BootTime> {
         Some(BootTime { id: self.boot_id.clone()?, uptime: Duration::from_millis(self.uptime_ms?) })
     }

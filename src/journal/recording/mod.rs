@@ -261,7 +261,6 @@ fields! {
 
 impl RecordingLine {
     /// The line as it is in the file, with its line feed.
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         checksummed_line(&self.encode())
     }

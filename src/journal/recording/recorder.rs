@@ -88,7 +88,6 @@ struct ActiveRecording {
 
 impl FlightRecorder {
     /// Starts with the same saved state as the engine.
-    #[must_use]
     pub fn new(
         settings: &FleetSettings,
         saved: &SavedState,
@@ -137,7 +136,6 @@ impl FlightRecorder {
 
     /// Starts a recorder in a directory beside the journal. If that fails, there are no recordings, but everything else
     /// works.
-    #[must_use]
     pub fn beside_journal(
         journal: &Path,
         settings: &FleetSettings,
@@ -388,7 +386,6 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
 
 /// Finds the recording of an incident: its own, or that of an earlier incident of the same cluster that was still being
 /// written then.
-#[must_use]
 pub fn find_recording(journal: &Path, cluster: &str, incident: &str, opened: UnixMs) -> Option<PathBuf> {
     let number = |id: &str| id.strip_prefix("I-")?.split('-').next()?.parse::<u64>().ok();
     let wanted = number(incident)?;

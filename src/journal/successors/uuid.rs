@@ -19,7 +19,6 @@ const PLACEHOLDER_UUIDS: [&str; 3] = [
 
 impl KnownMachine {
     /// Whether `uuid` is valid and the node has not reported it yet.
-    #[must_use]
     pub fn is_new_uuid(&self, uuid: &str) -> bool {
         let is_uuid = uuid.len() == 36 && uuid.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
         is_uuid && !PLACEHOLDER_UUIDS.contains(&uuid) && !self.uuids.iter().any(|known| known == uuid)
@@ -35,7 +34,6 @@ impl KnownMachine {
 
 /// Records this UUID for `known[at]`. The node inherits from every other node that had the UUID, and its cluster from
 /// theirs. For `last_run`, see [`SuccessorsBody::last_run`].
-#[must_use]
 pub fn match_by_uuid(known: &mut [KnownMachine], index: usize, uuid: &str, last_run: u64) -> SuccessorsBody {
     let Some(machine) = known.get_mut(index).filter(|machine| machine.is_new_uuid(uuid)) else {
         return SuccessorsBody::default();

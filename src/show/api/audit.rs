@@ -97,7 +97,6 @@ const IAC_SNIPPETS: &[(&str, &[IacSnippet])] = &[
 ];
 
 /// Returns the recommendations, most serious first. Excludes current cluster faults.
-#[must_use]
 pub(crate) fn build_advice(context: TextContext<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
     let is_included = |class: Severity, layer: StackLayer| {
         class == Severity::Advice || layer == StackLayer::Host && class == Severity::Risk

@@ -12,7 +12,6 @@ use defib_engine::time::MonotonicTime;
 use super::{BlockerJson, PlaybookPlanJson, UnblockCategory, UnblockConditionJson, decision_to_json};
 
 /// Returns every playbook that an open finding triggers, closest to running first.
-#[must_use]
 pub(super) fn ranked_plans(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookPlanJson> {
     let to_plan = |decision| {
         let converted = decision_to_json(decision, now);
@@ -40,7 +39,6 @@ pub(super) fn ranked_plans(status: &ClusterStatus, now: MonotonicTime) -> Vec<Pl
 }
 
 /// Returns whether the playbook is not expected to run here: it is not allowed, or has nothing to do on this node.
-#[must_use]
 pub fn is_inapplicable(blockers: &[BlockerJson]) -> bool {
     blockers
         .iter()
@@ -48,7 +46,6 @@ pub fn is_inapplicable(blockers: &[BlockerJson]) -> bool {
 }
 
 /// Counts the blockers that need an operator, a change, or only time. Measures how far a playbook is from running.
-#[must_use]
 pub fn blocker_counts(blockers: &[BlockerJson]) -> [usize; 3] {
     let distinct = distinct_blockers(blockers);
     [UnblockCategory::Operator, UnblockCategory::Change, UnblockCategory::Time]
@@ -66,7 +63,6 @@ fn remaining_ms(blocker: &BlockerJson) -> u64 {
 }
 
 /// Returns one blocker per distinct cause, hardest to clear first. Excludes a missing permission.
-#[must_use]
 pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
     let waits_for_quorum = |blocker: &BlockerJson| matches!(&blocker.until, UnblockConditionJson::FindingClears { finding } if finding == ETCD_QUORUM_LOST);
     let no_quorum = blockers.iter().any(waits_for_quorum);
@@ -82,7 +78,6 @@ pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
 }
 
 /// Selects one blocker to display per playbook: the one that most playbooks share, then the hardest to clear.
-#[must_use]
 pub fn display_blockers<'a>(per_playbook: &[&'a [BlockerJson]]) -> Vec<Option<&'a BlockerJson>> {
     let per_playbook: Vec<Vec<&BlockerJson>> =
         per_playbook.iter().map(|blockers| distinct_blockers(blockers)).collect();

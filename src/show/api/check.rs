@@ -48,7 +48,6 @@ pub struct ProbeResultJson {
 }
 
 /// Builds the result of a one-off check. The engine's clock must have started with the check.
-#[must_use]
 pub fn build_check_report(
     context: TextContext<'_>,
     status: &ClusterStatus,

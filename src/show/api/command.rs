@@ -11,7 +11,6 @@ pub const API_PATH_PREFIX: &str = "/api/v1/";
 pub const CONFIG_MISMATCH_HINT: &str = "it runs with another configuration; `defib reload` loads yours";
 
 /// The socket of the process that uses this journal.
-#[must_use]
 pub fn socket_path(journal: &Path) -> PathBuf {
     journal.join("defib.sock")
 }

@@ -90,7 +90,6 @@ pub struct OutagePeriodJson {
 impl ClusterHeadline {
     /// Returns the level, title and sentence to display. A cluster is not shown as healthy while defib confirms a
     /// fault.
-    #[must_use]
     pub fn summary(&self) -> (HealthLevel, &'static str, &str) {
         match self.confirming.as_deref().filter(|_| self.state == HealthLevel::Healthy) {
             Some(fault) => (HealthLevel::Unknown, "Confirming", fault),
@@ -111,7 +110,6 @@ impl ClusterHeadline {
 const MAX_OTHER_PROBLEMS: usize = 2;
 
 /// Builds a cluster's headline. `status` is `None` if the cluster has not been evaluated yet.
-#[must_use]
 pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
     let Some(status) = status else {
         return ClusterHeadline {

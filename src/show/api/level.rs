@@ -34,7 +34,6 @@ impl HealthLevel {
         [HealthLevel::Healthy, HealthLevel::Unknown, HealthLevel::Risk, HealthLevel::Degraded, HealthLevel::Outage];
 
     /// Returns the name used in the journal, in JSON, in metric labels and in the style sheet.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             HealthLevel::Healthy => "well",
@@ -46,7 +45,6 @@ impl HealthLevel {
     }
 
     /// Returns the display name.
-    #[must_use]
     pub fn title(self) -> &'static str {
         match self {
             HealthLevel::Healthy => "Healthy",
@@ -58,7 +56,6 @@ impl HealthLevel {
     }
 
     /// The rank in a list that begins with the worst. An outage that cannot be excluded ranks above a degraded cluster.
-    #[must_use]
     pub fn urgency(self) -> u8 {
         match self {
             HealthLevel::Healthy => 0,
@@ -70,13 +67,11 @@ impl HealthLevel {
     }
 
     /// Returns the level with this name.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<HealthLevel> {
         HealthLevel::ALL.into_iter().find(|level| level.name() == name)
     }
 
     /// Returns the level's symbol. Colour alone must not convey a level.
-    #[must_use]
     pub fn symbol(self) -> &'static str {
         match self {
             HealthLevel::Healthy => "✓",
@@ -88,7 +83,6 @@ impl HealthLevel {
     }
 
     /// Returns the level of an open finding, or `None` for advice and for unknown rules.
-    #[must_use]
     pub fn from_rule(rule: &str) -> Option<HealthLevel> {
         match diagnosis::find_rule(rule)?.class {
             Severity::Outage => Some(HealthLevel::Outage),
@@ -102,7 +96,6 @@ impl HealthLevel {
     /// loss of some is degraded. An outage that cannot be ruled out takes precedence over degraded. A flapping finding
     /// counts fully only while it is present. Unconfigured probes do not make the level unknown, provided that etcd or
     /// the API servers are monitored.
-    #[must_use]
     pub fn from_status(status: &ClusterStatus) -> HealthLevel {
         let is_unknown =
             status.unknown.iter().any(|unknown| unknown.class == Severity::Outage && !unknown.is_not_configured())

@@ -100,7 +100,6 @@ pub enum UnknownReasonJson {
 
 impl UnknownReasonJson {
     /// Returns the reason without the node wrapper.
-    #[must_use]
     pub fn innermost(&self) -> &UnknownReasonJson {
         match self {
             UnknownReasonJson::ForNode { reason, .. } => reason.innermost(),

@@ -89,7 +89,6 @@ pub struct OfferedPlanJson {
 
 impl CommandResponse {
     /// Converts a reply of the engine. Times are relative to `now`.
-    #[must_use]
     pub fn from_reply(reply: &CommandReply, now: MonotonicTime) -> CommandResponse {
         let without_plans = |outcome, text: &str| CommandResponse {
             version: API_VERSION,
@@ -123,7 +122,6 @@ impl CommandResponse {
 }
 
 /// Converts all plans of a preview, in order.
-#[must_use]
 pub fn preview_to_json(preview: &RecoveryPreview, now: MonotonicTime) -> Vec<OfferedPlanJson> {
     preview.plans.iter().map(|plan| plan_to_json(plan, now)).collect()
 }

@@ -52,7 +52,6 @@ pub struct RestoreCommand {
 }
 
 /// Builds the restore plan. `addresses` maps node names to addresses. The commands differ without `talos`.
-#[must_use]
 pub(crate) fn build_restore_plan(
     plan: &restoration::EtcdRestorePlan,
     addresses: &BTreeMap<&str, &str>,
@@ -152,7 +151,6 @@ fn manual_commands(best: &restoration::EtcdDataCopy) -> Vec<RestoreCommand> {
 
 impl RestorePlanJson {
     /// Renders the plan as text lines.
-    #[must_use]
     pub fn render_lines(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
         let mut lines = self.render_summary(format_time);
         for step in &self.commands {
@@ -163,7 +161,6 @@ impl RestorePlanJson {
     }
 
     /// Renders the plan without the commands.
-    #[must_use]
     pub fn render_summary(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
         let mut lines = vec![format!("defib never restores etcd by itself. {}", self.first_step)];
         for copy in &self.copies {

@@ -306,7 +306,6 @@ impl ApiRouteJson {
     }
 
     /// Describes the first ready API server and how to use it.
-    #[must_use]
     pub fn describe_access(&self) -> Option<String> {
         let server = self.server.as_ref().map(|server| match server.contains('[') {
             true => format!(" (`kubectl -s '{server}'`)"),
@@ -366,7 +365,6 @@ impl StateContext {
 const STALE_AFTER_MS: u64 = 5_000;
 
 /// Builds a cluster's state. A cluster that has not been evaluated is unknown.
-#[must_use]
 pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterStatus>) -> ClusterStateJson {
     let evaluated = status.is_some();
     let context = state_context.cluster.text_context(state_context.mode);
@@ -494,7 +492,6 @@ fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJso
 }
 
 /// Converts a journal record for clients that follow the event stream.
-#[must_use]
 pub fn record_to_json(revision: u64, record_to_json: &NewRecord) -> EventRecordJson {
     EventRecordJson {
         revision,

@@ -36,7 +36,6 @@ impl WorkersJson {
     }
 
     /// Formats a summary such as `4 of 6 report. Lost: w1, w2. Back again: w3`.
-    #[must_use]
     pub fn summary_line(&self) -> String {
         let names = |label: &str, names: &[String]| match names.get(..MAX_LISTED_NAMES) {
             _ if names.is_empty() => String::new(),

@@ -63,7 +63,6 @@ pub(super) fn ack_link(receiver: &ReceiverConfig, notice: &NoticeBody) -> Option
 }
 
 /// Strips possible mentions, links and markup from a user-supplied name. `None` if nothing is left.
-#[must_use]
 pub fn sanitize_name(input: &str) -> Option<String> {
     let is_letter = |ch: char| ch.is_alphanumeric() || "-'’".contains(ch);
     let is_visible_mark =

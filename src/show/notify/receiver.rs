@@ -134,7 +134,6 @@ impl SendError {
     }
 
     /// Returns the start of the receiver's response. Show it when testing the receiver, but never log it.
-    #[must_use]
     pub fn response_body(&self) -> &str {
         match self {
             SendError::HttpStatus { body, .. }
@@ -300,7 +299,6 @@ async fn read_blocking<T: Send + 'static>(
 }
 
 /// Returns an error if `program` is missing or not executable. Does not run it.
-#[must_use]
 pub fn validate_program(program: &Path) -> Option<SendError> {
     let is_executable =
         |file: &Path| file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
@@ -313,7 +311,6 @@ pub fn validate_program(program: &Path) -> Option<SendError> {
 }
 
 /// Returns the error in a receiver's URL, if any. Sends nothing.
-#[must_use]
 pub fn validate_url(receiver: &ReceiverConfig, address: &str) -> Option<SendError> {
     let has_both =
         BasicAuth::from_url(address).is_some() && receiver.token_file.is_some() && has_bearer_token(receiver.kind);
@@ -321,20 +318,17 @@ pub fn validate_url(receiver: &ReceiverConfig, address: &str) -> Option<SendErro
 }
 
 /// Returns the error in the URL of ntfy's acknowledgement topic, if any. Sends nothing.
-#[must_use]
 pub fn validate_ack_topic(address: &str) -> Option<SendError> {
     http::parse_url(address).err().or_else(|| BasicAuth::from_url(address).map(|_| SendError::PasswordInButton))
 }
 
 /// Returns an error if the proxy applies to `address` but is unsupported.
-#[must_use]
 pub fn validate_proxy(address: &str) -> Option<SendError> {
     let (uri, _) = http::parse_url(address).ok()?;
     ProxySettings::from_env().is_unsupported_for(&uri).then_some(SendError::UnsupportedProxy)
 }
 
 /// Returns the error in a CA file, if any.
-#[must_use]
 pub fn validate_ca_file(ca: &Path) -> Option<SendError> {
     http::tls_config(Some(ca)).err()
 }

@@ -35,7 +35,6 @@ pub enum ResponseError {
 impl ResponseError {
     /// Returns the error for a response that still counts as delivered and only logs a warning. Servers that emulate
     /// Alertmanager or ntfy may return a plain `ok`.
-    #[must_use]
     pub fn tolerated(kind: ReceiverKind, body: &str) -> Option<ResponseError> {
         let has_clones = matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Ntfy);
         (has_clones && body.trim().eq_ignore_ascii_case("ok")).then_some(ResponseError::UnexpectedBody(kind))

@@ -6,7 +6,6 @@ use crate::api::{BlockerJson, UnblockCategory, display_blockers, distinct_blocke
 type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
 
 /// Returns one line per blocker, with all playbooks that it blocks. The playbooks keep their order.
-#[must_use]
 pub fn lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
     let entries: Vec<BlockedEntry<'_>> = entries.collect();
     let primary = display_blockers(&entries.iter().map(|(.., all_blockers)| *all_blockers).collect::<Vec<_>>());
@@ -33,7 +32,6 @@ pub(crate) struct BlockedPlaybook<'a> {
 }
 
 /// The playbooks in their order. If the same checks block a playbook on several nodes, it is listed once.
-#[must_use]
 pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<BlockedPlaybook<'a>> {
     let entries = entries.map(|(playbook, node, all_blockers)| {
         let blockers = distinct_blockers(all_blockers);
@@ -56,7 +54,6 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
 }
 
 /// Renders [`group_by_playbook`] as lines.
-#[must_use]
 pub fn lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
     let lines = |blocked: BlockedPlaybook<'_>| {
         let first = format!("  {} {}", blocked.playbook, blocked.nodes.join(" "));

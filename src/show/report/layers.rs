@@ -16,7 +16,6 @@ fn finding_level(status: &ClusterStatus, finding: &Finding) -> Option<HealthLeve
 }
 
 /// The state of a layer over the whole cluster.
-#[must_use]
 pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
     if status.self_isolated {
         return HealthLevel::Unknown;
@@ -29,7 +28,6 @@ pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
 }
 
 /// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.
-#[must_use]
 pub fn record_body(status: &ClusterStatus) -> RecordBody {
     let pair = |row_layer: StackLayer| (row_layer.name().to_owned(), layer(status, row_layer).name().to_owned());
     RecordBody::Layers(StackLayer::ROWS.into_iter().map(pair).collect())

@@ -27,7 +27,6 @@ impl std::fmt::Display for RecordLine {
 }
 
 /// Renders a record body as a line. `None` for states, which the screens show instead, and for deliveries.
-#[must_use]
 pub fn from_body(body: &RecordBody) -> Option<RecordLine> {
     let (label, text) = match body {
         RecordBody::Layers(_) | RecordBody::State(_) | RecordBody::Delivered(_) | RecordBody::Successors(_) => {
@@ -156,7 +155,6 @@ fn command(command: &CommandBody) -> String {
 }
 
 /// The state of a cluster on one line, for the daemon's log.
-#[must_use]
 pub fn state_line(headline: &ClusterHeadline) -> String {
     let mut text = format!("{}: {}", headline.state.title().to_uppercase(), headline.sentence);
     text.extend(headline.affected.iter().map(|affected| format!(" Affected: {affected}")));
@@ -165,7 +163,6 @@ pub fn state_line(headline: &ClusterHeadline) -> String {
 }
 
 /// `apiserver-down cp1`, or `vip-lost` for a finding about the cluster.
-#[must_use]
 pub fn finding_label(finding: &str, scope: &str) -> String {
     if scope == "cluster" { finding.to_owned() } else { format!("{finding} {scope}") }
 }

@@ -50,7 +50,6 @@ fn longest_affected(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&s
 /// Whether `finding` is the cause of `other`, when an incident had each as its root cause. `other` is the outage that
 /// users notice, and `finding` is a loss in a lower layer. `other` was the root cause only until `finding` was
 /// confirmed.
-#[must_use]
 pub fn is_underlying_cause(finding: &str, symptom: &str) -> bool {
     let (Some(cause), Some(effect)) = (diagnosis::find_rule(finding), diagnosis::find_rule(symptom)) else {
         return false;

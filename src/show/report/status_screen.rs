@@ -264,7 +264,6 @@ impl ClusterStateJson {
     }
 
     /// Returns the outages that cannot be ruled out, one text per reason.
-    #[must_use]
     pub(crate) fn unchecked_outages(&self) -> Vec<String> {
         if let Some(recorded) = self.recorded() {
             return recorded.unchecked.clone();
@@ -318,7 +317,6 @@ impl ClusterStateJson {
 }
 
 /// Renders the `check` screen. `daemon_running`: a daemon is running on this host.
-#[must_use]
 pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool) -> Vec<String> {
     let state = &report.state;
     let mut page = TerminalPage::new(MAX_CHECK_LINES);
@@ -362,7 +360,6 @@ pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool
 }
 
 /// Renders the `status` screen for one cluster, with the daemon's `notices`, in at most `max_lines` lines.
-#[must_use]
 pub fn render_status(state: &ClusterStateJson, notices: &[String], invocation: &str, max_lines: usize) -> Vec<String> {
     let mut page = TerminalPage::new(max_lines);
     state.push_header(invocation, &mut page);
@@ -384,7 +381,6 @@ pub fn render_status(state: &ClusterStateJson, notices: &[String], invocation: &
 }
 
 /// Renders the `explain` screen: like `status`, but with every finding and no line limit.
-#[must_use]
 pub fn render_explain(state: &ClusterStateJson, notices: &[String], invocation: &str) -> Vec<String> {
     let mut page = TerminalPage::new(usize::MAX);
     state.push_header(invocation, &mut page);
@@ -401,7 +397,6 @@ pub fn render_explain(state: &ClusterStateJson, notices: &[String], invocation: 
 
 /// Renders only the header, for `recover`, with the daemon's `notices`. `omit_activity` omits what defib is doing by
 /// itself.
-#[must_use]
 pub fn render_header(
     state: &ClusterStateJson,
     notices: &[String],
@@ -553,7 +548,6 @@ fn node_name(key: &FindingKeyJson) -> &str {
 }
 
 /// Returns a finding's title for these nodes, or only its name if this version does not know the rule.
-#[must_use]
 pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
     let nodes: Vec<&str> = nodes.iter().copied().filter(|node| !node.is_empty()).collect();
     match diagnosis::find_rule(finding) {
@@ -565,7 +559,6 @@ pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
 }
 
 /// Replaces `defib ` in backticked commands with the actual invocation, so that they run as printed.
-#[must_use]
 pub fn with_invocation(text: &str, invocation: &str) -> String {
     text.replace("`defib ", &format!("`{invocation} "))
 }

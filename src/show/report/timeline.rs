@@ -96,7 +96,6 @@ enum TimelineEvent {
 
 impl TimelineBuilder {
     /// `harmless` lists the playbooks that change nothing. `show_blockers` shows all blockers too.
-    #[must_use]
     pub fn new(harmless: BTreeSet<String>, show_blockers: bool) -> TimelineBuilder {
         TimelineBuilder { harmless, show_blockers, ..TimelineBuilder::default() }
     }

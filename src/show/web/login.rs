@@ -47,13 +47,11 @@ struct LoginToken {
 
 impl LoginTokens {
     /// For the listener at this address.
-    #[must_use]
     pub fn new(address: SocketAddr) -> LoginTokens {
         LoginTokens { address, state: Mutex::default() }
     }
 
     /// Issues a login link for a user. `None` if the system RNG fails.
-    #[must_use]
     pub fn issue_link(&self, user: &str) -> Option<String> {
         let secret = random_token()?;
         let link = format!("http://{}/open?key={secret}", self.address);

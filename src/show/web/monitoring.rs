@@ -30,7 +30,6 @@ pub struct MonitoringEndpoints {
 }
 
 impl MonitoringEndpoints {
-    #[must_use]
     pub fn new(hub: Arc<StatusHub>, metrics: PrometheusHandle) -> MonitoringEndpoints {
         MonitoringEndpoints { hub, metrics, cached: Mutex::default() }
     }

@@ -188,13 +188,11 @@ fn command_response(hub: &StatusHub, reply: Result<defib_engine::command::Comman
 }
 
 /// Returns the state of every cluster.
-#[must_use]
 pub fn all_states(hub: &StatusHub) -> Vec<ClusterStateJson> {
     hub.settings().clusters.iter().map(|watched| hub.state(watched)).collect()
 }
 
 /// Returns the state of one cluster, or `None` if it is not watched.
-#[must_use]
 pub fn cluster_state(hub: &StatusHub, name: &str) -> Option<ClusterStateJson> {
     hub.settings().clusters.iter().find(|watched| watched.name == name).map(|watched| hub.state(watched))
 }
@@ -298,7 +296,6 @@ fn pending_events(hub: &StatusHub, after: &mut u64, sent_revisions: &mut BTreeMa
 }
 
 /// Parses a query string. If a name appears twice, the first value wins. Percent escapes are not decoded.
-#[must_use]
 pub fn parse_query(text: Option<&str>) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
     for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {

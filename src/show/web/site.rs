@@ -94,7 +94,6 @@ type PageRows = Result<(Vec<RecordRow>, Vec<RecordRow>), String>;
 
 impl DashboardSite {
     /// Called once, before the listener serves. `journal` is the journal directory.
-    #[must_use]
     pub fn new(
         hub: Arc<StatusHub>,
         monitoring: Arc<MonitoringEndpoints>,

@@ -15,19 +15,16 @@ pub fn is_ci() -> bool {
 }
 
 /// Whether the test runs as root. Skips the test otherwise.
-#[must_use]
 pub fn has_root() -> bool {
     require(rustix::process::geteuid().is_root(), "root")
 }
 
 /// Whether a program is on the PATH. Skips the test otherwise.
-#[must_use]
 pub fn has_program(name: &str) -> bool {
     has_any_program(&[name])
 }
 
 /// Whether one of these programs is on the PATH. Skips the test otherwise.
-#[must_use]
 pub fn has_any_program(names: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_found = std::env::split_paths(&path).any(|dir| names.iter().any(|name| dir.join(name).is_file()));
@@ -37,7 +34,6 @@ pub fn has_any_program(names: &[&str]) -> bool {
 /// Returns a Python interpreter that can import these modules, such as `"jsonschema, yaml"`. Skips the test if there is
 /// none. The system's packages are invisible to an interpreter from pyenv or a virtual environment, so the system's
 /// interpreter is tried, too.
-#[must_use]
 pub fn python_with(modules: &str) -> Option<&'static str> {
     let imports = |python: &&str| {
         let mut command = Command::new(python);

@@ -215,14 +215,12 @@ impl KubeconfigWriter {
 }
 
 /// Returns the problem with the source kubeconfig, or `None` if it is valid or not configured.
-#[must_use]
 pub fn check_source(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
     let writer = KubeconfigWriter::new(cluster).filter(|writer| writer.kubeconfig.source.is_some())?;
     writer.load_source().map_or_else(Some, |(_, warning)| warning)
 }
 
 /// Returns why the kubeconfig cannot be written, as far as that is detectable without writing.
-#[must_use]
 pub fn check_destination(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
     file::check_writable(&cluster.api_fallback.as_ref()?.kubeconfig.as_ref()?.file)
 }

@@ -69,7 +69,6 @@ struct RevisionCheckpoint {
 
 impl WorkloadTracker {
     /// Does not dial yet.
-    #[must_use]
     pub fn new(members: Vec<Arc<EtcdMemberClient>>) -> WorkloadTracker {
         WorkloadTracker { members, state: Mutex::default() }
     }

@@ -20,7 +20,6 @@ pub struct TalosEndpoint {
 
 impl TalosEndpoint {
     /// Returns `None` if the text is not an endpoint.
-    #[must_use]
     pub fn parse(text: &str) -> Option<TalosEndpoint> {
         let text = text.trim();
         let (default_port, rest) = match text.split_once("://") {
@@ -47,7 +46,6 @@ impl TalosEndpoint {
     }
 
     /// The address in its canonical form: `::ffff:192.0.2.1` is 192.0.2.1. None if the host is a name.
-    #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
         self.host.parse().ok().map(|address: IpAddr| address.to_canonical())
     }

@@ -136,7 +136,6 @@ pub enum TalosActionError {
 
 impl TalosClient {
     /// Creates a client for the machine at `address`, without connecting.
-    #[must_use]
     pub fn new(credential: Arc<CredentialCache>, address: SocketAddr) -> TalosClient {
         TalosClient {
             credential,
@@ -152,7 +151,6 @@ impl TalosClient {
     }
 
     /// Restricts mutating calls to a machine with this hostname.
-    #[must_use]
     pub fn with_expected_hostname(self, name: &str) -> TalosClient {
         TalosClient { expected_hostname: Some(name.to_owned()), ..self }
     }
@@ -163,7 +161,6 @@ impl TalosClient {
     }
 
     /// Makes the client also check whether the machine holds this VIP.
-    #[must_use]
     pub fn with_vip(self, vip: Option<IpAddr>) -> TalosClient {
         TalosClient { vip, ..self }
     }

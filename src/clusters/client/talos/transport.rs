@@ -30,7 +30,6 @@ impl Interceptor for ProxyTarget {
 
 impl TalosClient {
     /// Makes this control plane proxy every call to `node`.
-    #[must_use]
     pub fn proxying_to(self, node: IpAddr) -> TalosClient {
         TalosClient {
             proxy_target: ProxyTarget(Some(node)),

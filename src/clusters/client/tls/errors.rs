@@ -14,7 +14,6 @@ use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompat
 use crate::client::{certificate, sanitize_detail};
 
 /// Classifies a rustls error as a failure of the server.
-#[must_use]
 pub fn classify_tls_error(error: &Error) -> ProbeFailure {
     let text = match error {
         // One example is plain HTTP on the port.
@@ -164,7 +163,6 @@ fn describe_rejection_alert(alert: AlertDescription) -> Option<&'static str> {
 
 /// Returns the reason if the server rejected the client certificate. A rejection says nothing about the server's
 /// health. With TLS 1.3 it arrives with the first response, after a handshake that seemed to succeed.
-#[must_use]
 pub fn client_rejection(error: &Error) -> Option<&'static str> {
     match error {
         Error::AlertReceived(alert) => describe_rejection_alert(*alert),
@@ -179,7 +177,6 @@ pub(crate) fn client_rejection_from_message(text: &str) -> Option<&'static str> 
 }
 
 /// Returns the rustls error inside an I/O error, if any.
-#[must_use]
 pub fn as_rustls_error(error: &std::io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }

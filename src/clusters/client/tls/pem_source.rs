@@ -20,7 +20,6 @@ pub enum PemSource {
 
 impl PemSource {
     /// Returns the file that contains the text, or the file that it came from.
-    #[must_use]
     pub fn path(&self) -> &PathBuf {
         match self {
             PemSource::File(file) | PemSource::Inline(file, _) => file,

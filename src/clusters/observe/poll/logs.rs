@@ -37,7 +37,6 @@ pub struct ReceivedLogs {
 
 impl ReceivedLogs {
     /// Returns `None` if the log receiver is not configured.
-    #[must_use]
     pub fn for_cluster(cluster: &ClusterConfig) -> Option<ReceivedLogs> {
         let log_dir = LogDirectory::in_journal_dir(cluster.logs_dir.as_ref()?);
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), log_dir.node_log(&cluster.name, &node.name)));
@@ -164,7 +163,6 @@ fn to_dmesg_line(line: &LogLine) -> Option<String> {
 }
 
 /// Returns whether a finding can be based on this line: it reports an OOM kill, a disk error or a stall.
-#[must_use]
 pub fn is_relevant_line(line: &LogLine) -> bool {
     to_dmesg_line(line).is_some_and(|text| reports_cause(&text))
 }

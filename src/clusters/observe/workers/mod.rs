@@ -43,7 +43,6 @@ const HEALTH_PROBE_KINDS: [ProbeKind; 3] = [ProbeKind::Apiserver, ProbeKind::Etc
 static WORKER_PROBES: Mutex<BTreeMap<String, Weak<WorkersProbe>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the name and address of each worker of a cluster whose address is known.
-#[must_use]
 pub fn addresses(cluster: &str) -> Vec<(String, IpAddr)> {
     let probe = WORKER_PROBES.lock().unwrap_or_else(PoisonError::into_inner).get(cluster).and_then(Weak::upgrade);
     probe.map_or_else(Vec::new, |probe| probe.lock_state().registry.addresses())

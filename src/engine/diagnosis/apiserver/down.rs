@@ -59,7 +59,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
 }
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.
-#[must_use]
 pub(super) fn reports_own_cause(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let problem = view.pod_error(node).map(|(problem, _)| problem.kind);
     matches!(problem, Some(PodStartProblem::Image | PodStartProblem::Admission))

@@ -73,7 +73,6 @@ fn describe_common_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> Str
 }
 
 /// Returns the placeholder values for the steps of a worker finding, or `None` for any other finding.
-#[must_use]
 pub fn placeholder_values(workers: &WorkerPool, finding: &str) -> Option<PlaceholderValues> {
     let worker = worst_worker(workers, finding)?;
     let advice = worker

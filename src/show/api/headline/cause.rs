@@ -28,7 +28,6 @@ pub enum CauseConfidence {
 
 impl CauseConfidence {
     /// Returns the name used in all views, in JSON and in the journal.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             CauseConfidence::Certain => "certain",
@@ -38,7 +37,6 @@ impl CauseConfidence {
     }
 
     /// Returns the confidence in the worst incident's root cause, or `None` if there is no incident.
-    #[must_use]
     pub fn from_status(status: &ClusterStatus) -> Option<CauseConfidence> {
         status.root_cause().and_then(|_| describe_cause(status)).map(|(_, confidence)| confidence)
     }

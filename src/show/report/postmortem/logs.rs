@@ -19,7 +19,6 @@ const MAX_LINE_CHARS: usize = 240;
 const LOOKBACK_MS: i64 = 15 * 60_000;
 
 /// Returns what the machines logged around the report's incident. Empty if no lines were saved.
-#[must_use]
 pub fn log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStatement> {
     let read = || {
         let saved = LogDirectory::in_journal_dir(journal).list_incident_logs(&report.cluster, &report.incident)?;

@@ -13,7 +13,6 @@ const LOG_HEADING: &str = "What the machines logged";
 const BACKTICK_MASK: &str = "\u{e000}";
 
 /// Renders the report as lines. `invocation` is the command that invokes this binary.
-#[must_use]
 pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String> {
     let IncidentReport { cluster, incident, worst_level: worst, began_ms, .. } = report;
     let date = wall_clock::format_date_time(*began_ms);

@@ -88,7 +88,6 @@ struct PostmortemBuilder<'a> {
 }
 
 /// Builds the postmortem. `None` if no record mentions the incident.
-#[must_use]
 pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let replayed = JournalHistory::from_rows(input.rows);
     let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.context.cluster.name))?;

@@ -26,7 +26,6 @@ type FindingGroup<'a> = (Vec<&'a OpenFindingJson>, Vec<&'a str>);
 
 impl ClusterStateJson {
     /// Builds the trees of the open findings among `keys`, most severe first.
-    #[must_use]
     pub(crate) fn cause_trees<'a>(&'a self, keys: &[FindingKeyJson]) -> Vec<CauseTree<'a>> {
         let open = self.findings.iter().filter(|open| keys.contains(&open.key));
         let by_name = group_by_key(open.map(|open| (open.key.finding.as_str(), open)));

@@ -122,7 +122,6 @@ pub(super) struct PageUpdate {
 }
 
 /// Renders a cluster page from `state` alone, without history, tabs or forms.
-#[must_use]
 pub fn render_state(watched: &WatchedCluster, state: &ClusterStateJson) -> String {
     render_cluster(&PageContext {
         watched,

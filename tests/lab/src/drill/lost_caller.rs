@@ -440,7 +440,6 @@ fn format_round(round: &LostCallerRound, rounds: u64) -> String {
 
 impl LostCallerReport {
     /// The summary in a line.
-    #[must_use]
     pub fn summary(&self) -> String {
         let passed = self.rounds.iter().filter(|round| round.violations.is_empty()).count();
         let repaired = self.rounds.iter().filter(|round| round.repaired).count();

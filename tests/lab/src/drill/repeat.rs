@@ -156,7 +156,6 @@ impl DrillSeries {
     }
 
     /// The summary as a table: times from the end of the contention.
-    #[must_use]
     pub fn render_table(&self) -> String {
         type VerdictMetric = fn(&DrillVerdict) -> Option<f64>;
         let rows: [(&str, bool, VerdictMetric); 6] = [

@@ -74,7 +74,6 @@ impl VmRef<'_> {
 
 impl ProxmoxClient {
     /// Creates the client without opening files or connections.
-    #[must_use]
     pub fn new(config: &config::ProxmoxConfig) -> ProxmoxClient {
         let cached_credential = |token: &config::ProxmoxTokenConfig| {
             CredentialCache::new(ProxmoxCredential { token: token.clone(), trust: config.trust.clone() })
@@ -89,7 +88,6 @@ impl ProxmoxClient {
     }
 
     /// Returns whether this host is known to be one of the endpoints.
-    #[must_use]
     pub fn is_endpoint(&self, host: &str) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.is_on_host(host))
     }

@@ -31,14 +31,12 @@ pub struct ProxmoxPermissions(BTreeMap<String, BTreeMap<String, LenientBool>>);
 
 impl ProxmoxPermissions {
     /// Returns the privileges of a role that the token lacks on a path, such as `/` or `/vms/101`.
-    #[must_use]
     pub fn missing_privileges(&self, role: ProxmoxRole, path: &str) -> Vec<&'static str> {
         role.privileges.iter().copied().filter(|privilege| !self.has_privilege(privilege, path)).collect()
     }
 
     /// Whether the token has a privilege on a path. The nearest listed path decides, at or above the given one. On a
     /// path above, only inherited privileges count.
-    #[must_use]
     pub fn has_privilege(&self, privilege: &str, path: &str) -> bool {
         let mut current = path;
         loop {

@@ -79,7 +79,6 @@ pub struct ProxmoxTask {
 
 impl ProxmoxTask {
     /// Returns whether the task succeeded, or `None` while it is running.
-    #[must_use]
     pub fn succeeded(&self) -> Option<bool> {
         self.exit_status.as_ref().map(|status| status == "OK" || status.starts_with("WARNINGS"))
     }
