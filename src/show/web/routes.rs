@@ -95,9 +95,10 @@ async fn on_worker(
 
 fn status_response(hub: &StatusHub, cluster: Option<&str>) -> ApiResponse {
     let Some(name) = cluster else { return json_response(hub, &all_states(hub)) };
-    let unwatched =
-        || error_response(hub, StatusCode::NOT_FOUND, format!("it does not watch {name}: {CONFIG_MISMATCH_HINT}"));
-    cluster_state(hub, name).map_or_else(unwatched, |state| json_response(hub, &[state]))
+    match cluster_state(hub, name) {
+        Some(state) => json_response(hub, &[state]),
+        None => error_response(hub, StatusCode::NOT_FOUND, format!("it does not watch {name}: {CONFIG_MISMATCH_HINT}")),
+    }
 }
 
 /// Executes a command that was posted below [`API_PATH_PREFIX`]. `user` is recorded in the journal.
@@ -209,10 +210,9 @@ pub(super) fn error_response(hub: &StatusHub, status: StatusCode, text: impl Int
 }
 
 /// Builds a response with only a message. In a rehearsal, every response, even an error, is marked as simulated.
-fn message_response(hub: &StatusHub, status: StatusCode, kind: CommandOutcome, text: String) -> ApiResponse {
+fn message_response(hub: &StatusHub, status: StatusCode, outcome: CommandOutcome, text: String) -> ApiResponse {
     let simulated = hub.settings().simulated;
-    let answer =
-        CommandResponse { version: api::API_VERSION, outcome: kind, text, simulated, run: None, plans: Vec::new() };
+    let answer = CommandResponse { version: api::API_VERSION, outcome, text, simulated, run: None, plans: Vec::new() };
     raw_json_response(status, &serde_json::to_string(&answer).unwrap_or_default())
 }
 

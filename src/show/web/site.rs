@@ -202,12 +202,17 @@ impl DashboardSite {
     fn uptime_days(&self) -> DaysByCluster {
         let config = self.hub.settings();
         let now_ms = self.age().as_of_ms;
-        let reader =
-            JournalReader::open(&self.journal).ok().filter(|_| config.clusters.len() <= MAX_CLUSTERS_WITH_UPTIME);
-        let days = |entry: &WatchedCluster| {
-            Some((entry.name.clone(), archive::read_days(reader.as_ref()?, &entry.name, now_ms).ok()?))
-        };
-        config.clusters.iter().filter_map(days).collect()
+        let mut days_by_cluster = DaysByCluster::new();
+        let Ok(reader) = JournalReader::open(&self.journal) else { return days_by_cluster };
+        if config.clusters.len() > MAX_CLUSTERS_WITH_UPTIME {
+            return days_by_cluster;
+        }
+        for watched in &config.clusters {
+            if let Ok(days) = archive::read_days(&reader, &watched.name, now_ms) {
+                days_by_cluster.insert(watched.name.clone(), days);
+            }
+        }
+        days_by_cluster
     }
 
     fn incident_page(&self, name: &str, id: &str, markdown: bool) -> HttpResponse {
@@ -305,8 +310,11 @@ impl DashboardSite {
     }
 
     fn cluster_page(&self, view: &PageView, nonce: &str, token: Option<&FormToken>) -> HttpResponse {
-        let flash = (!nonce.is_empty())
-            .then(|| self.submissions.result(nonce).unwrap_or_else(|| RESULT_EXPIRED_TEXT.to_owned()));
+        let flash = if nonce.is_empty() {
+            None
+        } else {
+            Some(self.submissions.result(nonce).unwrap_or_else(|| RESULT_EXPIRED_TEXT.to_owned()))
+        };
         let page = self.with_page_context(view, |ctx| {
             page::render_cluster(&PageContext { form_token: token, flash: flash.as_deref(), ..ctx })
         });
@@ -323,21 +331,23 @@ impl DashboardSite {
             let watched = config.clusters.iter().find(|watched| watched.name == cluster)?;
             page::logs::page(&site.journal, (watched, &node), &grep, (&site.tabs(), site.age()))
         };
-        self.workers
-            .run(page)
-            .await
-            .flatten()
-            .map_or_else(|| self.not_found(), |page| html_response(StatusCode::OK, page))
+        match self.workers.run(page).await {
+            Some(Some(page)) => html_response(StatusCode::OK, page),
+            _ => self.not_found(),
+        }
     }
 
     /// Renders the current content of a live page. `None` if there is no such cluster.
     pub(super) async fn page_update(self: Arc<Self>, view: PageView) -> Option<PageUpdate> {
         let site = Arc::clone(&self);
-        let parts = move || match view.cluster.is_empty() {
-            true => Some(page::all(&site.tabs(), &site.uptime_days(), site.age())),
-            false => site.with_page_context(&view, |ctx| page::cluster_update(&PageContext { live: true, ..ctx })),
+        let render = move || {
+            if view.cluster.is_empty() {
+                Some(page::all(&site.tabs(), &site.uptime_days(), site.age()))
+            } else {
+                site.with_page_context(&view, |ctx| page::cluster_update(&PageContext { live: true, ..ctx }))
+            }
         };
-        self.workers.run(parts).await.flatten()
+        self.workers.run(render).await?
     }
 
     /// Builds a cluster's page context and passes it to `render`. `None` if there is no such cluster. Reads the
@@ -346,14 +356,14 @@ impl DashboardSite {
         let config = self.hub.settings();
         let watched = config.clusters.iter().find(|watched| watched.name == view.cluster)?;
         let rows = self.read_rows(&watched.name, view.window);
-        let (strips, records) = match &rows {
+        let (strip_rows, records) = match &rows {
             Ok((strips, records)) => (Ok(strips.as_slice()), records.as_slice()),
             Err(message) => (Err(message.as_str()), &[][..]),
         };
         let state = self.hub.state(watched);
         // If the journal cannot be read, the strips say why.
         let is_usable = matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk);
-        let history = is_usable.then(|| self.uptime_history(watched, &config).ok()).flatten();
+        let history = if is_usable { self.uptime_history(watched, &config).ok() } else { None };
         let link = |node: &str| page::logs::log_link(&self.journal, &watched.name, node);
         let logs: Vec<_> = watched.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
         Some(render(PageContext {
@@ -363,7 +373,7 @@ impl DashboardSite {
             mode: config.mode,
             age: self.age(),
             window: view.window,
-            strip_rows: strips,
+            strip_rows,
             records,
             logs: &logs,
             tabs: &self.tabs(),

@@ -8,7 +8,7 @@
 
 use std::convert::Infallible;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
-use std::os::unix::net::UnixListener as Bound;
+use std::os::unix::net::UnixListener as StdUnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The control socket. Dropping it removes its file.
 #[derive(Debug)]
 pub struct ControlSocket {
-    listener: Bound,
+    listener: StdUnixListener,
     path: PathBuf,
     /// The identity of its file: device and inode.
     file_id: (u64, u64),
@@ -66,7 +66,7 @@ impl ControlSocket {
         }
         std::fs::DirBuilder::new().mode(0o700).create(&staging_dir)?;
         let staged_path = staging_dir.join("s");
-        let listener = Bound::bind(&staged_path)?;
+        let listener = StdUnixListener::bind(&staged_path)?;
         listener.set_nonblocking(true)?;
         std::fs::set_permissions(&staged_path, std::fs::Permissions::from_mode(0o600))?;
         let metadata = std::fs::metadata(&staged_path)?;
@@ -114,7 +114,10 @@ impl ControlSocket {
     /// Rebinds if the file is gone. Leaves another process's file alone, and a directory whose lock this process no
     /// longer holds.
     fn rebind_if_deleted(&mut self) -> Option<UnixListener> {
-        let dir = self.path.parent().filter(|_| matches!(self.path.try_exists(), Ok(false)))?;
+        if !matches!(self.path.try_exists(), Ok(false)) {
+            return None;
+        }
+        let dir = self.path.parent()?;
         if journal::writer_pid(dir) != Some(std::process::id()) {
             return None;
         }
@@ -132,7 +135,10 @@ struct SocketState {
 }
 
 async fn handle_connection(stream: UnixStream, state: Arc<SocketState>) {
-    let username = stream.peer_cred().map_or_else(|_| "unknown".to_owned(), |peer| user::user_at_host(peer.uid()));
+    let username = match stream.peer_cred() {
+        Ok(peer) => user::user_at_host(peer.uid()),
+        Err(_) => "unknown".to_owned(),
+    };
     let service = hyper::service::service_fn(move |request| {
         let state = Arc::clone(&state);
         let username = username.clone();

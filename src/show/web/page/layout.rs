@@ -30,10 +30,8 @@ struct TabChrome {
 impl TabChrome {
     /// For a page about the cluster `current_cluster`, or about all clusters if it is empty.
     fn new(title: &str, current_cluster: &str, tabs: &[ClusterTab], age: PageAge) -> TabChrome {
-        let level =
-            tabs.iter().filter(|tab| current_cluster.is_empty() || tab.name == current_cluster).map(|tab| tab.level);
-        let level = level.max_by_key(|level| level.urgency());
-        let level = level.unwrap_or(HealthLevel::Unknown);
+        let shown_tabs = tabs.iter().filter(|tab| current_cluster.is_empty() || tab.name == current_cluster);
+        let level = shown_tabs.map(|tab| tab.level).max_by_key(|level| level.urgency()).unwrap_or(HealthLevel::Unknown);
         let prefix = if age.simulated { "MODEL " } else { "" };
         TabChrome {
             level,
@@ -56,7 +54,8 @@ pub(super) fn render_page(
     let mut chrome = TabChrome::new(title, current_cluster, tabs, age);
     let stale = age.loop_lag > STALE_AFTER;
     if stale {
-        (chrome.title, chrome.icon) = (format!("stale: {title} · defib"), assets::asset_url(assets::STALE_ICON));
+        chrome.title = format!("stale: {title} · defib");
+        chrome.icon = assets::asset_url(assets::STALE_ICON);
     }
     let cluster = live_scope.as_ref().map(|live_scope| live_scope.cluster);
     let window = live_scope.as_ref().map(|live_scope| live_scope.window.name());
@@ -95,14 +94,16 @@ pub(super) fn page_update(
     current_cluster: &str,
     tabs: &[ClusterTab],
     age: PageAge,
-    sections: Vec<(&'static str, Markup)>,
+    mut sections: Vec<(&'static str, Markup)>,
 ) -> PageUpdate {
     let TabChrome { level, title, icon } = TabChrome::new(title, current_cluster, tabs, age);
     let script = assets::asset_url("page.js");
     let chrome = html! { main class=(level) data-title=(title) data-icon=(icon) data-script=(script) {} };
-    let tabs = (tabs.len() > 1 && !current_cluster.is_empty()).then(|| ("tabs", cluster_nav(tabs, current_cluster)));
-    let sections = tabs.into_iter().chain(sections);
-    PageUpdate { chrome: sanitize(chrome), sections: sections.map(|(id, section)| (id, sanitize(section))).collect() }
+    if tabs.len() > 1 && !current_cluster.is_empty() {
+        sections.insert(0, ("tabs", cluster_nav(tabs, current_cluster)));
+    }
+    let sections = sections.into_iter().map(|(id, section)| (id, sanitize(section))).collect();
+    PageUpdate { chrome: sanitize(chrome), sections }
 }
 
 /// A page with one message.

@@ -27,9 +27,15 @@ fn gauge(limit: &RunLimitJson) -> Markup {
     let full = is_full(limit);
     // If no run is allowed, the gauge is full, not empty.
     let (max, value) = if limit.max_runs == 0 { (1, 1) } else { (limit.max_runs, limit.used.min(limit.max_runs)) };
-    let next_slot = limit.room_in_ms.map(|ms| format!("! full, room in {}", HumanDuration(Duration::from_millis(ms))));
-    let note = if limit.exhausted { Some("! exhausted, until acknowledged".to_owned()) } else { next_slot };
-    let note = note.or_else(|| full.then(|| "! none is allowed".to_owned()));
+    let note = if limit.exhausted {
+        Some("! exhausted, until acknowledged".to_owned())
+    } else if let Some(ms) = limit.room_in_ms {
+        Some(format!("! full, room in {}", HumanDuration(Duration::from_millis(ms))))
+    } else if full {
+        Some("! none is allowed".to_owned())
+    } else {
+        None
+    };
     html! {
         li class=(if full { "full" } else { "room" }) {
             code { (limit.playbook) } " " b { (limit.scope) }

@@ -31,8 +31,8 @@ pub(in super::super) fn page(
 ) -> Option<String> {
     let cluster = &watched.name;
     let store = LogDirectory::in_journal_dir(journal);
-    let own_link = log_link(journal, cluster, node);
-    if node.is_empty() || own_link.is_none() && !watched.nodes.iter().any(|name| name == node) {
+    let node_link = log_link(journal, cluster, node);
+    if node.is_empty() || node_link.is_none() && !watched.nodes.iter().any(|name| name == node) {
         return None;
     }
     let other_nodes = watched.nodes.iter().filter(|name| *name != node);
@@ -41,7 +41,7 @@ pub(in super::super) fn page(
         section.card #logs {
             h1 { "What " (node) " logged" }
             p {
-                @match own_link {
+                @match node_link {
                     Some((_, last_ms)) => { "Its last line came at " (components::time(last_ms)) ". " }
                     None => { "defib has no line of it. " code { "defib audit" } " prints the patch for Talos. " }
                 }

@@ -18,8 +18,8 @@ pub(super) fn current_run_id<'a>(ctx: &PageContext<'a>) -> Option<&'a str> {
 
 /// A separate section, because its values change every second while the user may be selecting a command in the steps.
 pub(super) fn cause_section(ctx: &PageContext<'_>) -> Markup {
-    let ClusterHeadline { cause, confidence, other_problems: also, recent_changes: changed, .. } = &ctx.state.headline;
-    if cause.is_none() && also.is_empty() && changed.is_none() {
+    let ClusterHeadline { cause, confidence, other_problems, recent_changes, .. } = &ctx.state.headline;
+    if cause.is_none() && other_problems.is_empty() && recent_changes.is_none() {
         return placeholder("cause");
     }
     html! {
@@ -28,8 +28,10 @@ pub(super) fn cause_section(ctx: &PageContext<'_>) -> Markup {
                 h2 { "Cause " @if let Some(confidence) = confidence { span.tag title="How sure defib is" { (confidence) } " " } }
                 (components::cause(cause, &root_title(ctx.state)))
             }
-            @for also in also { p.beside { b.label { "Also " } (components::inline_code(also)) "." } }
-            @if let Some(changed) = changed { p.beside { b.label { "Changed " } (components::inline_code(changed)) } }
+            @for problem in other_problems { p.beside { b.label { "Also " } (components::inline_code(problem)) "." } }
+            @if let Some(changes) = recent_changes {
+                p.beside { b.label { "Changed " } (components::inline_code(changes)) }
+            }
         }
     }
 }
@@ -93,7 +95,7 @@ fn route(route: &ApiRouteJson) -> Markup {
             }
             @if let Some(since) = route.direct_since_ms { ", since " (components::time(since)) }
             ", until the VIP has been well for " (HumanDuration(VIP_HEALTHY_FOR)) "."
-            @if let Some(command) = route.describe_access().as_deref().and_then(|way| way.split('`').nth(1)) {
+            @if let Some(command) = route.describe_access().as_deref().and_then(|access| access.split('`').nth(1)) {
                 (components::command(command, true))
             }
         }

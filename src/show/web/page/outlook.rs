@@ -31,9 +31,9 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &PageContext<'_>) -> Markup
     let Some(report) = report else {
         return fact_card(HEADING, &html! { "None" }, &html! { "The journal has no outage." });
     };
-    let duration = (report.outage_ms > 0).then(|| components::duration(Duration::from_millis(report.outage_ms)));
     let value = html! {
-        (components::ago(report.began_ms, ctx.age, ctx.live)) " ago" @if let Some(duration) = duration { ", for " (duration) }
+        (components::ago(report.began_ms, ctx.age, ctx.live)) " ago"
+        @if report.outage_ms > 0 { ", for " (components::duration(Duration::from_millis(report.outage_ms))) }
     };
     let detail = html! {
         @if let Some(root) = &report.root { "The cause was: " (scoped_title(&root.finding, [root.scope.as_str()])) ". " }

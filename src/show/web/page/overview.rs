@@ -15,8 +15,8 @@ const TITLE: &str = "clusters";
 pub(in super::super) type DaysByCluster = BTreeMap<String, Vec<DailyUptime>>;
 
 pub(in super::super) fn page(tabs: &[ClusterTab], days: &DaysByCluster, age: PageAge) -> String {
-    let open = layout::LiveScope { cluster: "", window: TimeWindow::default() };
-    layout::render_page(TITLE, tabs, None, age, Some(open), &section(tabs, days, age, false))
+    let live_scope = layout::LiveScope { cluster: "", window: TimeWindow::default() };
+    layout::render_page(TITLE, tabs, None, age, Some(live_scope), &section(tabs, days, age, false))
 }
 
 /// The parts of the page that change.
@@ -38,6 +38,7 @@ fn section(tabs: &[ClusterTab], days: &DaysByCluster, age: PageAge, live: bool) 
 }
 
 fn cluster_row(tab: &ClusterTab, recent_days: Option<&Vec<DailyUptime>>, age: PageAge, live: bool) -> Markup {
+    let unhealthy_since = if tab.level == HealthLevel::Healthy { None } else { tab.since_ms };
     html! {
         a href=(urls::cluster(&tab.name)) {
             span.name { b { (tab.name) } " " span.state { (components::level_symbol(tab.level)) " " (tab.level.title()) } }
@@ -47,11 +48,14 @@ fn cluster_row(tab: &ClusterTab, recent_days: Option<&Vec<DailyUptime>>, age: Pa
                     " " span.quiet { "Cause: " (components::inline_code(cause)) }
                 }
             }
-            @if let Some(since) = tab.since_ms.filter(|_| tab.level != HealthLevel::Healthy) {
+            @if let Some(since) = unhealthy_since {
                 span.since { span.spoken { "for " } (components::ago(since, age, live)) }
             }
             @if let Some(recent_days) = recent_days {
-                span.past { (uptime::render_strip(recent_days, age.as_of_ms)) span.quiet { (uptime::format_uptime(recent_days).unwrap_or_default()) } }
+                span.past {
+                    (uptime::render_strip(recent_days, age.as_of_ms))
+                    span.quiet { (uptime::format_uptime(recent_days).unwrap_or_default()) }
+                }
             }
         }
     }
@@ -63,7 +67,9 @@ fn level_summary(tabs: &[ClusterTab]) -> String {
     levels.sort_unstable_by_key(|level| level.urgency());
     let mut parts: Vec<String> = Vec::new();
     for group in levels.chunk_by(|a, b| a == b).rev() {
-        parts.extend(group.first().map(|level| format!("{} {}", group.len(), level.title().to_lowercase())));
+        if let Some(level) = group.first() {
+            parts.push(format!("{} {}", group.len(), level.title().to_lowercase()));
+        }
     }
     format!("{} clusters: {}", tabs.len(), parts.join(", "))
 }

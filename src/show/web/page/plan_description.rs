@@ -40,13 +40,13 @@ impl PlanDescription {
         let steps = || plan.steps.iter().filter(is_relevant);
         let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
         let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();
-        let forms = steps().filter_map(|step| action::find_action_spec(step.split(' ').next()?));
+        let specs = steps().filter_map(|step| action::find_action_spec(step.split(' ').next()?));
         // "Nothing to undo" must not stand beside a step that cannot be undone.
         let mut undo: Vec<&str> = texts().map(|(.., undo)| *undo).filter(|undo| *undo != NOTHING_TO_UNDO).collect();
         if undo.is_empty() {
             undo.push(NOTHING_TO_UNDO);
         }
-        PlanDescription { title: titles.join(". "), effects: forms.map(|form| form.description).collect(), undo }
+        PlanDescription { title: titles.join(". "), effects: specs.map(|spec| spec.description).collect(), undo }
     }
 }
 

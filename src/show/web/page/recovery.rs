@@ -95,9 +95,12 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
             && !not_applicable
             && ![ActionClass::Harmless, ActionClass::Erasing].contains(&plan.class)
     };
-    let distance = |(_, plan): &IndexedPlan<'_>| match plan.would_run() {
-        true => None,
-        false => Some((unblocking_options(plan, options).is_none(), plan.class, plan.check_results.blockers.len())),
+    // `None` sorts first, so a plan that would run wins.
+    let distance = |(_, plan): &IndexedPlan<'_>| {
+        if plan.would_run() {
+            return None;
+        }
+        Some((unblocking_options(plan, options).is_none(), plan.class, plan.check_results.blockers.len()))
     };
     plans.iter().enumerate().filter(repairs).min_by_key(distance)
 }
@@ -242,5 +245,5 @@ fn unblocking_options(plan: &RecoveryPlan, options: RecoverOptions) -> Option<Re
             _ => return None,
         }
     }
-    (needed != options).then_some(needed)
+    if needed == options { None } else { Some(needed) }
 }

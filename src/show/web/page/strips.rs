@@ -49,13 +49,19 @@ fn span_ms(ctx: &PageContext<'_>, rows: &[RecordRow]) -> i64 {
     let headline = &ctx.state.headline;
     let now_ms = ctx.age.as_of_ms;
     let default_ms = TimeWindow::FifteenMinutes.millis();
-    let since_ms = headline.since_ms.filter(|_| headline.state >= HealthLevel::Degraded);
+    let since_ms = if headline.state >= HealthLevel::Degraded { headline.since_ms } else { None };
+    let mut problem_starts = Vec::from_iter(since_ms);
     // Earlier problems must not crowd out an ongoing outage.
-    let earlier = StackLayer::ROWS.into_iter().filter(|_| headline.state != HealthLevel::Outage);
-    let earlier =
-        earlier.flat_map(|layer| history::layer_periods(layer, rows, now_ms.saturating_sub(default_ms), now_ms));
-    let earlier = earlier.filter(|period| period.level >= Some(HealthLevel::Degraded)).map(|period| period.from_ms);
-    let Some(began_ms) = earlier.chain(since_ms).min() else { return default_ms };
+    if headline.state != HealthLevel::Outage {
+        for layer in StackLayer::ROWS {
+            for period in history::layer_periods(layer, rows, now_ms.saturating_sub(default_ms), now_ms) {
+                if period.level >= Some(HealthLevel::Degraded) {
+                    problem_starts.push(period.from_ms);
+                }
+            }
+        }
+    }
+    let Some(began_ms) = problem_starts.into_iter().min() else { return default_ms };
     let duration_ms = now_ms.saturating_sub(began_ms);
     // Include the time just before the problem.
     let needed_ms = duration_ms.saturating_add(duration_ms / 5).saturating_add(ADVANCE_INTERVAL_MS);

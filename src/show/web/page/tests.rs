@@ -98,14 +98,6 @@ fn outage() -> ClusterStatus {
         open_count: 1,
         first_opened_at: MonotonicTime(740_000),
     };
-    let blocker = |check, text: &str, unblock_condition| Blocker { check, reason: reason(text), unblock_condition };
-    let decision = |node: &str, blockers| PlaybookDecision {
-        playbook: "restart-kubelet".to_owned(),
-        node: node.to_owned(),
-        finding: key("apiserver-down", Some(node)),
-        check_results: CheckResults { passed: vec![("fresh", reason("7 probes, the oldest 2.1s"))], blockers },
-        proof: PlaybookProof::Unproven,
-    };
     ClusterStatus {
         findings,
         unknown: vec![UnknownCondition {
@@ -118,22 +110,34 @@ fn outage() -> ClusterStatus {
             },
         }],
         incidents: vec![incident],
-        decisions: vec![
-            decision("cp1", vec![blocker("authority", "mode observe", UnblockCondition::OperatorChange)]),
-            decision(
-                "cp2",
-                vec![
-                    blocker(
-                        "quorum",
-                        "1 of 3 members serves, 2 are needed",
-                        UnblockCondition::FindingCloses("etcd-quorum-lost"),
-                    ),
-                    blocker("budget", "cp2 2 of 2 per 1h used", UnblockCondition::At(MonotonicTime(2_340_000))),
-                ],
-            ),
-        ],
+        decisions: blocked_decisions(),
         ..healthy()
     }
+}
+
+fn blocked_decisions() -> Vec<PlaybookDecision> {
+    let blocker = |check, text: &str, unblock_condition| Blocker { check, reason: reason(text), unblock_condition };
+    let decision = |node: &str, blockers| PlaybookDecision {
+        playbook: "restart-kubelet".to_owned(),
+        node: node.to_owned(),
+        finding: key("apiserver-down", Some(node)),
+        check_results: CheckResults { passed: vec![("fresh", reason("7 probes, the oldest 2.1s"))], blockers },
+        proof: PlaybookProof::Unproven,
+    };
+    vec![
+        decision("cp1", vec![blocker("authority", "mode observe", UnblockCondition::OperatorChange)]),
+        decision(
+            "cp2",
+            vec![
+                blocker(
+                    "quorum",
+                    "1 of 3 members serves, 2 are needed",
+                    UnblockCondition::FindingCloses("etcd-quorum-lost"),
+                ),
+                blocker("budget", "cp2 2 of 2 per 1h used", UnblockCondition::At(MonotonicTime(2_340_000))),
+            ],
+        ),
+    ]
 }
 
 fn rows() -> Vec<RecordRow> {

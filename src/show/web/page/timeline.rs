@@ -57,15 +57,15 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
         let event = history.apply_and_prune(row.into(), &row.cluster, &row.body);
         match &row.body {
             RecordBody::Finding(FindingBody { finding, scope, text, .. }) => {
-                let Some(NotableEvent::FindingRaised { last_seen_ms: last_ms }) = event else { continue };
-                if last_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
+                let Some(NotableEvent::FindingRaised { last_seen_ms }) = event else { continue };
+                if last_seen_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
                     continue;
                 }
                 let node = if scope == "cluster" { "" } else { scope.as_str() };
-                let same = entries.iter_mut().rev().take_while(|entry| row.at_ms - entry.at_ms < MERGE_WINDOW_MS);
-                let mut same =
-                    same.filter_map(|entry| entry.raised.as_mut()).filter(|(name, _)| *name == finding.as_str());
-                if let Some((_, nodes)) = same.next() {
+                let recent = entries.iter_mut().rev().take_while(|entry| row.at_ms - entry.at_ms < MERGE_WINDOW_MS);
+                let same_finding =
+                    recent.filter_map(|entry| entry.raised.as_mut()).find(|(name, _)| *name == finding.as_str());
+                if let Some((_, nodes)) = same_finding {
                     nodes.push(node);
                     continue;
                 }

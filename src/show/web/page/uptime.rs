@@ -51,6 +51,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let Some(history) = ctx.history else { return placeholder("days") };
     let (watched, outage) = totals(&history.days);
     let bars = day_bars(&history.days, ctx.age.as_of_ms);
+    let shown_bars = DayBar::ALL.into_iter().filter(|bar| bars.iter().any(|(_, day_bar, _)| day_bar == bar));
     html! {
         section #days data-live="" aria-labelledby="days-heading" {
             div.top {
@@ -71,7 +72,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             p.legend {
                 span { (DAYS_SHOWN) " days ago" }
                 span.keys {
-                    @for bar in DayBar::ALL.into_iter().filter(|bar| bars.iter().any(|(_, day_bar, _)| day_bar == bar)) {
+                    @for bar in shown_bars {
                         span { i class=(bar.class_and_label().0) aria-hidden="true" {} (bar.class_and_label().1) }
                     }
                 }
@@ -84,14 +85,18 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
 /// A bar for each day, today last.
 pub(super) fn render_strip(days: &[DailyUptime], now_ms: i64) -> Markup {
     let bars = day_bars(days, now_ms);
-    let count = |bar: DayBar| {
+    let mut aria_parts = Vec::new();
+    for bar in DayBar::ALL {
         let days_count = bars.iter().filter(|(_, day_bar, _)| *day_bar == bar).count();
-        (days_count > 0).then(|| format!("{}: {days_count}", bar.class_and_label().1))
-    };
-    let aria_parts: Vec<String> = DayBar::ALL.into_iter().filter_map(count).collect();
+        if days_count > 0 {
+            aria_parts.push(format!("{}: {days_count}", bar.class_and_label().1));
+        }
+    }
     html! {
         span.days role="img" aria-label={ "The last " (DAYS_SHOWN) " days. " (aria_parts.join(", ")) } {
-            @for (number, bar, day) in &bars { i class=(bar.class_and_label().0) title=(tooltip(*number, *bar, *day)) {} }
+            @for (number, bar, day) in &bars {
+                i class=(bar.class_and_label().0) title=(tooltip(*number, *bar, *day)) {}
+            }
         }
     }
 }
@@ -127,10 +132,14 @@ fn totals(days: &[DailyUptime]) -> (f64, f64) {
 /// nothing was observed.
 pub(super) fn format_uptime(days: &[DailyUptime]) -> Option<String> {
     let (watched, outage) = totals(days);
-    (watched > 0.0).then(|| match outage > 0.0 {
-        true => format!("{:.2} %", ((watched - outage) * 10_000.0 / watched).floor().clamp(0.0, 9_999.0) / 100.0),
-        false => "100 %".to_owned(),
-    })
+    if watched > 0.0 && outage > 0.0 {
+        let percent = ((watched - outage) * 10_000.0 / watched).floor().clamp(0.0, 9_999.0) / 100.0;
+        Some(format!("{percent:.2} %"))
+    } else if watched > 0.0 {
+        Some("100 %".to_owned())
+    } else {
+        None
+    }
 }
 
 fn minutes(minutes: f64) -> String {
