@@ -50,17 +50,17 @@ fn playbook_dir<'a>(draft: &'a config::ParsedConfig<'_>) -> Option<&'a Path> {
 }
 
 /// Checks that an allowed playbook exists, may run automatically, and can be verified under the cluster's thresholds.
-fn validate_allowed_playbook(walk: &YamlReader<'_>, allowed: &AllowedPlaybook, playbooks: &[Playbook]) {
-    let AllowedPlaybook { playbook: name, position: place, thresholds } = allowed;
+fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook, playbooks: &[Playbook]) {
+    let AllowedPlaybook { playbook: name, position, thresholds } = allowed;
     let find = |name: &str| playbooks.iter().find(|playbook| playbook.name == name);
     let names = playbooks.iter().map(|playbook| playbook.name.as_str());
-    let Some(playbook) = walk.keyword(*place, name, "playbook", find, names) else { return };
+    let Some(playbook) = reader.keyword(*position, name, "playbook", find, names) else { return };
     if playbook.is_manual_only() {
         let text = format!("{name} erases what a machine keeps: it cannot be armed, only asked for (defib recover)");
-        walk.error(*place, text);
+        reader.error(*position, text);
     }
     if let Some(reason) = playbook::verify_timeout_error(&playbook.steps, &playbook.verify, thresholds) {
-        walk.error(*place, format!("{name} could never be verified: {reason}"));
+        reader.error(*position, format!("{name} could never be verified: {reason}"));
     }
 }
 
@@ -105,13 +105,28 @@ fn listed_playbooks<'a>(
     let is_listed = |candidate: &&Playbook| {
         cluster.allowed_playbooks.contains(&candidate.name) || cluster.allowed_unproven.contains(&candidate.name)
     };
-    let not_allowed_reason = |candidate: &'a Playbook| match playbook::superseded_by(playbooks, candidate) {
-        _ if candidate.uses_hypervisor() && !has_act_token(cluster) => Some(NotAllowedReason::NoActToken),
-        Some(custom) => Some(NotAllowedReason::Superseded(custom)),
-        None => (candidate.proof == PlaybookProof::Unproven && cluster.allowed_playbooks.contains(&candidate.name))
-            .then_some(NotAllowedReason::Unproven),
-    };
-    playbooks.iter().filter(is_listed).map(move |candidate| (candidate, not_allowed_reason(candidate)))
+    playbooks
+        .iter()
+        .filter(is_listed)
+        .map(move |candidate| (candidate, not_allowed_reason(candidate, cluster, playbooks)))
+}
+
+/// Returns why a playbook that `cluster` lists does not run automatically, or `None` if it does.
+fn not_allowed_reason<'a>(
+    candidate: &'a Playbook,
+    cluster: &ClusterConfig,
+    playbooks: &'a [Playbook],
+) -> Option<NotAllowedReason<'a>> {
+    if candidate.uses_hypervisor() && !has_act_token(cluster) {
+        return Some(NotAllowedReason::NoActToken);
+    }
+    if let Some(custom) = playbook::superseded_by(playbooks, candidate) {
+        return Some(NotAllowedReason::Superseded(custom));
+    }
+    if candidate.proof == PlaybookProof::Unproven && cluster.allowed_playbooks.contains(&candidate.name) {
+        return Some(NotAllowedReason::Unproven);
+    }
+    None
 }
 
 /// Returns the playbooks that may run automatically, out of all loaded `playbooks`.
@@ -119,7 +134,7 @@ pub fn allowed_playbooks<'a>(
     cluster: &'a ClusterConfig,
     playbooks: &'a [Playbook],
 ) -> impl Iterator<Item = &'a Playbook> {
-    listed_playbooks(cluster, playbooks).filter_map(|(playbook, refusal)| refusal.is_none().then_some(playbook))
+    listed_playbooks(cluster, playbooks).filter(|(_, not_allowed)| not_allowed.is_none()).map(|(playbook, _)| playbook)
 }
 
 /// Returns whether the cluster has a hypervisor token that may act on VMs.
@@ -148,8 +163,8 @@ pub fn not_allowed_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<Stri
 
 /// Like [`not_allowed_warnings`], for one cluster.
 fn not_allowed_in_cluster<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbook]) -> impl Iterator<Item = String> {
-    listed_playbooks(cluster, playbooks).filter_map(|(Playbook { name, proof, .. }, refusal)| {
-        let reason = match refusal? {
+    listed_playbooks(cluster, playbooks).filter_map(|(Playbook { name, proof, .. }, not_allowed)| {
+        let reason = match not_allowed? {
             NotAllowedReason::NoActToken => {
                 "it has no token that may act on VMs. Set `act` under `hypervisors:`, and `hypervisor` \
                                  for this cluster"
@@ -178,26 +193,31 @@ pub fn superseded_warnings(playbooks: &[Playbook]) -> impl Iterator<Item = Strin
 /// Suggests corrected `arm` and `arm-unproven` lists for each cluster with a playbook that will not run. Ignores a
 /// missing token, because the lists are correct in that case.
 pub fn allowlist_corrections(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
-    let correction = |cluster: &ClusterConfig| {
-        let mut arm = Vec::new();
-        let mut unproven = Vec::new();
-        let mut wrong = false;
-        for (Playbook { name, .. }, refusal) in listed_playbooks(cluster, playbooks) {
-            wrong |= matches!(refusal, Some(NotAllowedReason::Superseded(_) | NotAllowedReason::Unproven));
-            match refusal {
-                Some(NotAllowedReason::Superseded(_)) => {}
-                None | Some(NotAllowedReason::NoActToken) if cluster.allowed_playbooks.contains(name) => {
-                    arm.push(name.as_str())
-                }
-                _ => unproven.push(name.as_str()),
+    config.clusters.iter().filter_map(|cluster| allowlist_correction(cluster, playbooks)).collect()
+}
+
+/// Like [`allowlist_corrections`], for one cluster. `None` if its lists are correct.
+fn allowlist_correction(cluster: &ClusterConfig, playbooks: &[Playbook]) -> Option<String> {
+    let mut arm = Vec::new();
+    let mut unproven = Vec::new();
+    let mut wrong = false;
+    for (Playbook { name, .. }, not_allowed) in listed_playbooks(cluster, playbooks) {
+        wrong |= matches!(not_allowed, Some(NotAllowedReason::Superseded(_) | NotAllowedReason::Unproven));
+        match not_allowed {
+            Some(NotAllowedReason::Superseded(_)) => {}
+            None | Some(NotAllowedReason::NoActToken) if cluster.allowed_playbooks.contains(name) => {
+                arm.push(name.as_str())
             }
+            _ => unproven.push(name.as_str()),
         }
-        let name = &cluster.name;
-        let arm = arm.join(", ");
-        let unproven = unproven.join(", ");
-        wrong.then(|| format!("in the cluster {name}, write `arm: [{arm}]` and `arm-unproven: [{unproven}]`"))
-    };
-    config.clusters.iter().filter_map(correction).collect()
+    }
+    if !wrong {
+        return None;
+    }
+    let name = &cluster.name;
+    let arm = arm.join(", ");
+    let unproven = unproven.join(", ");
+    Some(format!("in the cluster {name}, write `arm: [{arm}]` and `arm-unproven: [{unproven}]`"))
 }
 
 /// Describes a configured cluster, without its playbooks.

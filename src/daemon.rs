@@ -38,6 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::route::ApiRoute;
@@ -50,7 +51,7 @@ use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
 use crate::driver::EngineDriver;
-use crate::hub::StatusHub;
+use crate::hub::{QueuedCommand, StatusHub};
 use crate::journal::body::{StartBody, TextBody};
 use crate::journal::{JournalError, NewRecord, RecordBody, WriteBatch};
 use crate::logs::LogDirectory;
@@ -62,7 +63,7 @@ pub use constraints::map_host_names;
 use hub_settings::{describe_cluster, hub_settings, start_record};
 use ports::{DaemonPorts, spawn_printer};
 use real_backend::RealBackend;
-use reload::{ConfigManager, LoadedConfig, NotifierThread};
+use reload::{ConfigManager, LoadedConfig, NotifierThread, ReloadAttempt};
 use shutdown::{ControllingTerminal, RELOAD_SIGNAL, close_journal, drain_in_flight, next_signal};
 pub use shutdown::{SignalReceiver, listen_for_signals};
 use startup::DaemonStartup;
@@ -180,55 +181,30 @@ async fn run_loop(
     config: Config,
     playbooks: Vec<Playbook>,
     print: impl FnMut(&NewRecord) + Send + 'static,
-    startup: DaemonStartup,
+    mut startup: DaemonStartup,
     (fallbacks, listening): (ApiFallbacks, Option<WebListener>),
     mut signals: SignalReceiver,
 ) -> Result<DaemonExit, DaemonError> {
-    let DaemonStartup {
-        clock,
-        journal,
-        constraints: mut binding,
-        machines_batch: watched,
-        successors,
-        interrupted,
-        unfinished_runs: unended,
-        damaged,
-        last_alive_ms: lived_until_ms,
-    } = startup;
-    let without_journal = journal.as_ref().err().map(|error| format_error_chain(error));
+    let clock = startup.clock;
+    let without_journal = startup.journal.as_ref().err().map(|error| format_error_chain(error));
     if let Some(reason) = &without_journal {
         tracing::error!("observing only, nothing will be started: {reason}");
     }
     let settings = compose::engine_settings(&config, playbooks.clone());
     let is_daemon = listening.is_some();
+    let is_daemon_with_journal = is_daemon && without_journal.is_none();
     let journal_restored =
         self_monitor::wait_for_journal(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
-    let start_record = StartBody {
-        clusters: config.clusters.iter().map(describe_cluster).collect(),
-        journal: Some(config.journal_dir.display().to_string()),
-        listen: Some(config.listen.to_string()),
-        unproven: settings
-            .playbooks
-            .iter()
-            .filter(|playbook| !playbook.proof.is_sufficient())
-            .map(|playbook| playbook.name.clone())
-            .collect(),
-        last_heartbeat_ms: lived_until_ms,
-        interrupted,
-        unfinished_runs: unended,
-        damaged,
-        without_journal: without_journal.clone(),
-        ..start_record(&settings)
-    };
+    let start_record = build_start_record(&config, &settings, &startup, without_journal.clone());
     let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
-    let journal = journal.map(Arc::new).map_err(|error| format_error_chain(&error));
+    let journal = startup.journal.map(Arc::new).map_err(|error| format_error_chain(&error));
     let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
-    let saved = binding.state_at(clock.now()).clone();
+    let saved = startup.constraints.state_at(clock.now()).clone();
     let parts = DaemonParts {
         clock,
         settings: &settings,
         hub_settings: hub_settings(&config, &settings, without_journal.clone()),
-        constraints: binding,
+        constraints: startup.constraints,
         journal,
         journal_dir: &config.journal_dir,
         listening,
@@ -236,35 +212,103 @@ async fn run_loop(
         start_record,
     };
     let make_backend = |hub: &Arc<StatusHub>| {
-        let snapshots = (is_daemon && without_journal.is_none()).then(|| Arc::clone(hub));
+        let snapshots = if is_daemon_with_journal { Some(Arc::clone(hub)) } else { None };
         RealBackend::start(&config, fallbacks, events, clock, snapshots)
     };
-    let AssembledDaemon { hub, mut commands, mut journal_acks, mut driver, started_at: begins, _servers: _served } =
+    let AssembledDaemon { hub, mut commands, mut journal_acks, mut driver, started_at, _servers } =
         AssembledDaemon::new(parts, make_backend)?;
-    driver.ports.append(watched);
-    logs::move_log_dirs(&LogDirectory::in_journal_dir(&config.journal_dir), &successors);
+    driver.ports.append(startup.machines_batch);
+    logs::move_log_dirs(&LogDirectory::in_journal_dir(&config.journal_dir), &startup.successors);
     if without_journal.is_none() {
         tokio::spawn(self_monitor::write_heartbeats(config.journal_dir.clone()));
     }
     driver.ports.systemd = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
-    let journal_replaced = Arc::clone(&driver.ports.journal_replaced);
     let in_flight = driver.ports.backend.in_flight().clone();
-    let reporter = NotifierThread::new(&hub, weak_journal, is_daemon);
+    let notifier = NotifierThread::new(&hub, weak_journal, is_daemon);
     let loaded = LoadedConfig { config, playbooks };
-    let receives_logs = is_daemon && without_journal.is_none();
-    let mut running = ConfigManager::start(loaded, (saved, begins), without_journal, reporter)?;
-    let _logs = receives_logs.then(|| logs::spawn_log_thread(running.subscribe(), &hub)).transpose()?;
-    let (reload_tx, mut reloads) = mpsc::channel(1);
-    if let Some(requests) = is_daemon.then(|| hub.take_reload_receiver()).flatten() {
-        tokio::spawn(reload::serve_reload_requests(requests, running.subscribe(), reload_tx));
-    }
-    let terminal = ControllingTerminal::detect();
+    let mut config_manager = ConfigManager::start(loaded, (saved, started_at), without_journal, notifier)?;
+    let _logs = if is_daemon_with_journal { logs::spawn_log_thread(config_manager.subscribe(), &hub)? } else { None };
+    let mut reloads = spawn_reload_task(&hub, &config_manager, is_daemon);
+    tokio::pin!(journal_restored);
+    let inputs = LoopInputs {
+        signals: &mut signals,
+        reloads: &mut reloads,
+        journal_acks: &mut journal_acks,
+        commands: &mut commands,
+        incoming: &mut incoming,
+    };
+    let (reason, exit) =
+        run_until_exit(&mut driver, &mut config_manager, inputs, &mut journal_restored, is_daemon, clock).await;
+    let announce = |text: String| driver.ports.log_lifecycle(RecordBody::ShuttingDown(TextBody { text }), clock);
+    let final_outcomes = drain_in_flight(&in_flight, &mut incoming, &mut signals, announce).await;
+    driver.ports.write_shutdown(reason, final_outcomes, clock);
+    drop(config_manager);
+    close_journal(driver);
+    Ok(exit)
+}
 
+/// Builds the journal record that describes this start and what the previous process left.
+fn build_start_record(
+    config: &Config,
+    settings: &FleetSettings,
+    startup: &DaemonStartup,
+    without_journal: Option<String>,
+) -> StartBody {
+    let unproven = settings.playbooks.iter().filter(|playbook| !playbook.proof.is_sufficient());
+    StartBody {
+        clusters: config.clusters.iter().map(describe_cluster).collect(),
+        journal: Some(config.journal_dir.display().to_string()),
+        listen: Some(config.listen.to_string()),
+        unproven: unproven.map(|playbook| playbook.name.clone()).collect(),
+        last_heartbeat_ms: startup.last_alive_ms,
+        interrupted: startup.interrupted.clone(),
+        unfinished_runs: startup.unfinished_runs.clone(),
+        damaged: startup.damaged.clone(),
+        without_journal,
+        ..start_record(settings)
+    }
+}
+
+/// Starts the task that reads the configuration for each reload request, and returns its results. Only a daemon
+/// reloads.
+fn spawn_reload_task(
+    hub: &StatusHub,
+    config_manager: &ConfigManager,
+    is_daemon: bool,
+) -> mpsc::Receiver<ReloadAttempt> {
+    let (reload_tx, reloads) = mpsc::channel(1);
+    if is_daemon && let Some(requests) = hub.take_reload_receiver() {
+        tokio::spawn(reload::serve_reload_requests(requests, config_manager.subscribe(), reload_tx));
+    }
+    reloads
+}
+
+/// The channels that wake the loop. They are borrowed, because they must stay open during the shutdown.
+struct LoopInputs<'a> {
+    signals: &'a mut SignalReceiver,
+    reloads: &'a mut mpsc::Receiver<ReloadAttempt>,
+    journal_acks: &'a mut mpsc::Receiver<EngineEvent>,
+    commands: &'a mut mpsc::Receiver<QueuedCommand>,
+    /// Observations and step outcomes.
+    incoming: &'a mut mpsc::Receiver<EngineEvent>,
+}
+
+/// Feeds events to the engine until a signal arrives or the journal changes. Returns what ended the loop.
+async fn run_until_exit(
+    driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+    config_manager: &mut ConfigManager,
+    inputs: LoopInputs<'_>,
+    mut journal_restored: impl Future<Output = ()> + Unpin,
+    is_daemon: bool,
+    clock: Clock,
+) -> (&'static str, DaemonExit) {
+    let LoopInputs { signals, reloads, journal_acks, commands, incoming } = inputs;
+    let terminal = ControllingTerminal::detect();
+    let journal_replaced = Arc::clone(&driver.ports.journal_replaced);
     let mut pending: VecDeque<EngineEvent> = VecDeque::new();
     let mut last_journal_check = clock.tick();
-    tokio::pin!(journal_restored);
-    let (reason, exit) = loop {
-        let wake = run_turn(&mut driver, pending.drain(..), clock.now());
+    loop {
+        let wake = run_turn(driver, pending.drain(..), clock.now());
         if clock.tick().since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
             last_journal_check = clock.tick();
@@ -274,16 +318,17 @@ async fn run_loop(
         let wake = clock.to_instant(wake.unwrap_or_else(|| clock.tick()).max(clock.tick()));
         tokio::select! {
             biased;
-            reason = next_signal(&mut signals) => {
+            reason = next_signal(signals) => {
                 if !is_daemon || reason != RELOAD_SIGNAL || terminal.is_gone() {
+                    driver.ports.systemd.notify_stopping();
                     break (reason, DaemonExit::Signal);
                 }
-                let hub = Arc::clone(&hub);
+                let hub = Arc::clone(&driver.ports.hub);
                 tokio::spawn(async move { hub.reload(reason.to_owned()).await });
             }
             () = &mut journal_restored => break ("its journal, which can be used again", DaemonExit::JournalChanged),
             () = journal_replaced.notified(), if is_daemon => break ("its journal, which was taken from under it", DaemonExit::JournalChanged),
-            Some(reloaded) = reloads.recv() => running.finish_reload(reloaded, &mut driver, clock),
+            Some(reloaded) = reloads.recv() => config_manager.finish_reload(reloaded, driver, clock),
             Some(ack) = journal_acks.recv() => pending.push_back(ack),
             Some(command) = commands.recv() => pending.push_back(driver.ports.accept_command(command)),
             Some(event) = incoming.recv() => pending.push_back(event),
@@ -295,18 +340,9 @@ async fn run_loop(
         }
         for event in &mut pending {
             metrics::record_event(event);
-            driver.identify_machine(event, || running.settings(), clock.now());
+            driver.identify_machine(event, || config_manager.settings(), clock.now());
         }
-    };
-    if exit == DaemonExit::Signal {
-        driver.ports.systemd.notify_stopping();
     }
-    let announce = |text: String| driver.ports.log_lifecycle(RecordBody::ShuttingDown(TextBody { text }), clock);
-    let final_outcomes = drain_in_flight(&in_flight, &mut incoming, &mut signals, announce).await;
-    driver.ports.write_shutdown(reason, final_outcomes, clock);
-    drop(running);
-    close_journal(driver);
-    Ok(exit)
 }
 
 /// Runs one loop iteration and updates the liveness indicators.

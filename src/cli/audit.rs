@@ -42,7 +42,9 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
     }
     let command_prefix = self_invocation(&config);
     for (index, report) in reports.iter().enumerate() {
-        (index > 0).then(|| print_styled(""));
+        if index > 0 {
+            print_styled("");
+        }
         render_audit(report, &command_prefix).iter().for_each(|line| print_styled(line));
     }
     if config.clusters.iter().all(|cluster| cluster.hypervisor.is_none()) {
@@ -65,13 +67,17 @@ fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
         .clusters
         .iter()
         .find(|cluster| cluster.name == report.state.cluster && cluster.satisfies(ProbeRequirement::Logs));
-    let Some((cluster, logs)) = cluster.zip(config.logs) else { return };
+    let Some(cluster) = cluster else { return };
+    let Some(logs) = config.logs else { return };
     let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
     // Log files that this user cannot read do not count as missing.
     let has_lines =
         |node: &NodeConfig| !matches!(log_dir.node_log(&cluster.name, &node.name).last_received_ms(), Ok(None));
-    let wildcard_peer = cluster.nodes.first().filter(|_| logs.listen.ip().is_unspecified());
-    let local_ip = wildcard_peer.and_then(|node| local_address_for(node.address)).unwrap_or(logs.listen.ip());
+    let listen_ip = logs.listen.ip();
+    let local_ip = match cluster.nodes.first() {
+        Some(node) if listen_ip.is_unspecified() => local_address_for(node.address).unwrap_or(listen_ip),
+        _ => listen_ip,
+    };
     add_log_shipping_advice(
         &mut report.advice,
         &cluster.nodes,
@@ -108,12 +114,9 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
         let text =
             format!("  ! {} [{}]: {}", finding_title(&finding.key.finding, &[]), finding.key.finding, finding.text);
         lines.extend(wrap(&text, 4, COLUMNS));
-        lines.extend(
-            finding
-                .next_steps
-                .iter()
-                .flat_map(|step| wrap(&format!("    → {}", with_invocation(step, command_prefix)), 6, COLUMNS)),
-        );
+        for step in &finding.next_steps {
+            lines.extend(wrap(&format!("    → {}", with_invocation(step, command_prefix)), 6, COLUMNS));
+        }
     }
     for (index, advice) in report.advice.iter().enumerate() {
         lines.push(String::new());
@@ -123,13 +126,12 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
 }
 
 fn render_advice(number: usize, advice: &AdviceJson, command_prefix: &str) -> Vec<String> {
-    let mut title = advice.title.chars();
-    let title: String = title.next().into_iter().flat_map(char::to_uppercase).chain(title).collect();
     // Do not capitalize a node name.
-    let title = if advice.nodes.iter().any(|node| advice.title.starts_with(&format!("{node} "))) {
-        &advice.title
-    } else {
-        &title
+    let starts_with_node = advice.nodes.iter().any(|node| advice.title.starts_with(&format!("{node} ")));
+    let mut chars = advice.title.chars();
+    let title = match chars.next() {
+        Some(first) if !starts_with_node => first.to_uppercase().chain(chars).collect::<String>(),
+        _ => advice.title.clone(),
     };
     let indented = |text: &str, mark: &str| wrap(&format!("   {mark}{text}"), 3 + mark.chars().count(), COLUMNS);
     let mut lines = wrap(&format!("{number}. {title}  [{}]", advice.finding), 3, COLUMNS);

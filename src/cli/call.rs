@@ -128,9 +128,12 @@ impl DaemonClient {
                     tokio::time::sleep(CONNECT_INTERVAL).await;
                 }
                 Ok(answer) => {
-                    return serde_json::from_slice(&answer?).map_err(|error| match error.is_data() {
-                        true => DaemonClientError::VersionMismatch(error),
-                        false => self.request_failed(error.to_string()),
+                    return serde_json::from_slice(&answer?).map_err(|error| {
+                        if error.is_data() {
+                            DaemonClientError::VersionMismatch(error)
+                        } else {
+                            self.request_failed(error.to_string())
+                        }
                     });
                 }
                 Err(_) => {

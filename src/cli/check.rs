@@ -116,7 +116,9 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
     }
     let command_prefix = self_invocation(&config);
     for (index, report) in reports.iter().enumerate() {
-        (index > 0).then(|| print_styled(""));
+        if index > 0 {
+            print_styled("");
+        }
         status_screen::render_check(report, &command_prefix, daemon_running).iter().for_each(|line| print_styled(line));
     }
     worst
@@ -135,15 +137,15 @@ async fn check_until_condition(
     let mut last_printed = None;
     loop {
         let reports = checker.check_once().await;
+        if args.wait.is_none() {
+            return reports;
+        }
         let worst = reports
             .iter()
             .filter(|report| args.exit_code(report) != CliExit::Success)
             .max_by_key(|report| args.exit_code(report));
-        let Some(ClusterStateJson { cluster, headline, root, .. }) =
-            worst.filter(|_| args.wait.is_some()).map(|report| &report.state)
-        else {
-            return reports;
-        };
+        let Some(worst) = worst else { return reports };
+        let ClusterStateJson { cluster, headline, root, .. } = &worst.state;
         let remaining = limit.saturating_sub(started.elapsed());
         if remaining.is_zero() {
             print_error(&format!("defib: timeout: {cluster} is still not as you asked after {}", HumanDuration(limit)));
@@ -168,11 +170,15 @@ async fn fetch_broken_safety_nets(config: &Config) -> BTreeMap<ClusterId, String
     }
     let answer =
         timeout(DAEMON_TIMEOUT, DaemonClient::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
-    let broken_net = |state: ClusterStateJson| {
-        let finding = state.findings.into_iter().find(|finding| finding.key.finding == diagnosis::SAFETY_NET_BROKEN)?;
-        Some((state.cluster, finding.text))
-    };
-    answer.ok().and_then(Result::ok).unwrap_or_default().into_iter().filter_map(broken_net).collect()
+    let Ok(Ok(states)) = answer else { return BTreeMap::new() };
+    let mut broken_nets = BTreeMap::new();
+    for state in states {
+        let broken = state.findings.into_iter().find(|finding| finding.key.finding == diagnosis::SAFETY_NET_BROKEN);
+        if let Some(finding) = broken {
+            broken_nets.insert(state.cluster, finding.text);
+        }
+    }
+    broken_nets
 }
 
 /// Returns a warning for each address that the daemon could not bind. Call only when no daemon is running.
@@ -183,9 +189,11 @@ fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
         .filter_map(|cluster| Some((format!("lifeline of {}", cluster.name), cluster.api_fallback.as_ref()?.listen?)));
     let metrics = config.metrics_listen.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
     fallbacks.chain(metrics).filter_map(|(label, address)| {
+        let error = std::net::TcpListener::bind(address).err()?;
         // The daemon may be another user, with other rights.
-        let error =
-            std::net::TcpListener::bind(address).err().filter(|error| error.kind() != ErrorKind::PermissionDenied)?;
+        if error.kind() == ErrorKind::PermissionDenied {
+            return None;
+        }
         Some(format!("warning: {label}: defib could not listen on {address}: {error}"))
     })
 }
@@ -257,8 +265,11 @@ impl ClusterChecker<'_> {
         let (remaining, mut broken_nets) = tokio::join!(probes.join_all(), fetch_broken_safety_nets(config));
         observations.extend(remaining);
         // The report omits risks when the screen is full, so print these separately.
-        let warnings = BTreeSet::from_iter(broken_nets.values().filter(|_| first_pass));
-        warnings.iter().for_each(|text| print_error(&format!("defib: warning: {text}")));
+        if first_pass {
+            for text in BTreeSet::from_iter(broken_nets.values()) {
+                print_error(&format!("defib: warning: {text}"));
+            }
+        }
         for observation in &mut observations {
             if let (ProbeTarget::Local(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(safety_nets))) =
                 (&observation.target, &mut observation.outcome)
@@ -268,10 +279,9 @@ impl ClusterChecker<'_> {
         }
         observations.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
         if first_pass {
-            privileges::missing_privileges(clients, &observations)
-                .await
-                .iter()
-                .for_each(|text| print_error(&format!("defib: {text}")));
+            for text in privileges::missing_privileges(clients, &observations).await {
+                print_error(&format!("defib: {text}"));
+            }
         }
 
         let resolved = crate::daemon::map_host_names(config, &observations);

@@ -156,21 +156,16 @@ pub(super) fn ack(args: AckArgs, config: &Config) -> CliExit {
 
 /// Runs locally, because a daemon cannot use a lost journal. A running daemon detects the acknowledgement itself.
 fn ack_journal(output: OutputFormat, config: &Config) -> CliExit {
-    let respond = |answer: CommandOutcome, text: String| {
+    let respond = |outcome: CommandOutcome, text: String| {
         print_answer(
-            &CommandResponse {
-                version: API_VERSION,
-                simulated: false,
-                outcome: answer,
-                text,
-                run: None,
-                plans: Vec::new(),
-            },
+            &CommandResponse { version: API_VERSION, simulated: false, outcome, text, run: None, plans: Vec::new() },
             output,
         )
     };
-    let user_name = std::fs::metadata("/proc/self")
-        .map_or_else(|_| "unknown".to_owned(), |metadata| user::user_at_host(metadata.uid()));
+    let user_name = match std::fs::metadata("/proc/self") {
+        Ok(metadata) => user::user_at_host(metadata.uid()),
+        Err(_) => "unknown".to_owned(),
+    };
     match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &user_name) {
         Ok(Some(loss)) => {
             let next = "a daemon that runs takes it up within some seconds";
@@ -194,7 +189,9 @@ pub(super) fn approve(args: ApproveArgs, config: &Config) -> CliExit {
 }
 
 fn send_command(name: &str, request: &CommandRequest, output: OutputFormat, config: &Config) -> CliExit {
-    if let Some(Err(exit)) = request.cluster.as_deref().map(|cluster| require_cluster(cluster, config)) {
+    if let Some(cluster) = request.cluster.as_deref()
+        && let Err(exit) = require_cluster(cluster, config)
+    {
         return exit;
     }
     let runtime = match build_runtime() {

@@ -17,7 +17,7 @@ use crate::{compose, file_checks};
     Exit codes: 0 nothing is wrong, 2 something is wrong")]
 pub(super) struct ConfigArgs {
     #[command(subcommand)]
-    what: ConfigSubcommand,
+    command: ConfigSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -45,7 +45,7 @@ enum ConfigSubcommand {
 }
 
 pub(super) fn main(args: &ConfigArgs, config: &Path) -> CliExit {
-    match &args.what {
+    match &args.command {
         ConfigSubcommand::Schema => print_json(&config::config_schema()),
         ConfigSubcommand::Check { file, without_credentials } => {
             with_config(file.as_deref().unwrap_or(config), |config, playbooks| {
@@ -66,13 +66,13 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
     if !corrections.is_empty() || faults.iter().any(|fault| !fault.is_warning) {
         return CliExit::UsageError;
     }
-    let cluster = |cluster: &config::ClusterConfig| {
+    let describe_cluster = |cluster: &config::ClusterConfig| {
         let allowed: Vec<&str> =
             compose::allowed_playbooks(cluster, playbooks).map(|playbook| playbook.name.as_str()).collect();
         let allowed = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
         format!("{} ({} nodes, allowed: {allowed})", cluster.name, cluster.nodes.len())
     };
-    let clusters: Vec<String> = config.clusters.iter().map(cluster).collect();
+    let clusters: Vec<String> = config.clusters.iter().map(describe_cluster).collect();
     print_line(&format!("{} is right: mode {}; {}", config.file.display(), config.mode, clusters.join(", ")));
     CliExit::Success
 }

@@ -21,7 +21,7 @@ use crate::file_checks;
     defib credentials proxmox")]
 pub(super) struct CredentialsArgs {
     #[command(subcommand)]
-    what: CredentialsSubcommand,
+    command: CredentialsSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -46,7 +46,7 @@ enum CredentialsSubcommand {
 }
 
 pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
-    match &args.what {
+    match &args.command {
         CredentialsSubcommand::Issue(args) => issue::main(args),
         CredentialsSubcommand::Proxmox => with_config(file, |config, _| proxmox::main(&config)),
     }

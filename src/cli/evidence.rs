@@ -28,7 +28,7 @@ const MAX_PRINTED_BYTES: u64 = 32 * 1024 * 1024;
     Exit codes: 0 done, 2 misuse, or no such incident, 4 there is no journal, or no incident in it")]
 pub(super) struct EvidenceArgs {
     #[command(flatten)]
-    which: IncidentSelector,
+    selector: IncidentSelector,
     /// Print the saved logs, too
     #[arg(long, conflicts_with = "output")]
     full: bool,
@@ -67,7 +67,7 @@ enum EvidenceKind {
 }
 
 pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
-    let incident = match args.which.load(config) {
+    let incident = match args.selector.load(config) {
         Ok(incident) => incident,
         Err(exit) => return exit,
     };
@@ -118,7 +118,7 @@ impl EvidenceFile {
             EvidenceKind::Snapshot => "snapshot of etcd",
             EvidenceKind::Recording => "flight recording",
         };
-        let node = self.node.as_ref().map_or_else(String::new, |node| format!(", {node}"));
+        let node = self.node.as_ref().map(|node| format!(", {node}")).unwrap_or_default();
         let at = wall_clock::format_date_time(self.at_ms);
         let size = self.bytes.div_ceil(1024);
         format!("{at}  {label}{node}, {size} KiB:")
@@ -149,8 +149,10 @@ fn print_evidence(item: &EvidenceFile) -> CliExit {
 
 /// Collects the files saved by the incident's actions, the log lines stored with it, and its recording.
 fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFile> {
-    let entries = std::fs::read_dir(journal.join(EVIDENCE_DIR)).into_iter().flatten().flatten();
-    let files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    let files: Vec<PathBuf> = match std::fs::read_dir(journal.join(EVIDENCE_DIR)) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(_) => Vec::new(),
+    };
     let mut evidence: Vec<EvidenceFile> = Vec::new();
     let describe_file = |kind, node: Option<&str>, at_ms, file: &Path| {
         let bytes = file.metadata().ok()?.len();
@@ -178,15 +180,13 @@ fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFi
             }
         }
     }
-    for (node, log) in
-        LogDirectory::in_journal_dir(journal).list_incident_logs(&incident.cluster, &incident.id).unwrap_or_default()
-    {
+    let received_logs =
+        LogDirectory::in_journal_dir(journal).list_incident_logs(&incident.cluster, &incident.id).unwrap_or_default();
+    for (node, log) in received_logs {
         let item = describe_file(EvidenceKind::Received, Some(&node), incident.opened_ms, log.as_ref());
-        evidence.extend(item.map(|item| EvidenceFile {
-            bytes: log.size_bytes().unwrap_or(0),
-            received_log: Some(log),
-            ..item
-        }));
+        if let Some(item) = item {
+            evidence.push(EvidenceFile { bytes: log.size_bytes().unwrap_or(0), received_log: Some(log), ..item });
+        }
     }
     let find_recording =
         |name: &String| recording::find_recording(journal, name, &incident.id, UnixMs(incident.opened_ms));

@@ -67,8 +67,8 @@ impl CliExit {
         has_unwatched: bool,
         strict: bool,
     ) -> CliExit {
-        let watched = watched.map(|level| CliExit::from_level(level, strict));
-        watched.chain(has_unwatched.then_some(CliExit::Unknown)).max().unwrap_or(CliExit::Unknown)
+        let worst = watched.map(|level| CliExit::from_level(level, strict)).max().unwrap_or(CliExit::Unknown);
+        if has_unwatched { worst.max(CliExit::Unknown) } else { worst }
     }
 }
 

@@ -61,25 +61,8 @@ struct ClusterExplanation {
 }
 
 pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>) -> CliExit {
-    if let Some(Err(exit)) = args.cluster.as_deref().map(|name| require_cluster(name, &config)) {
+    if let Err(exit) = validate_args(args, &config, &playbooks) {
         return exit;
-    }
-    if let Some(node) = &args.node {
-        let mut clusters =
-            config.clusters.iter().filter(|cluster| args.cluster.as_ref().is_none_or(|name| *name == cluster.name));
-        if let Some(first) = clusters
-            .clone()
-            .next()
-            .filter(|_| !clusters.any(|cluster| cluster.nodes.iter().any(|candidate| candidate.name == *node)))
-            && let Err(exit) = require_node(node, first)
-        {
-            return exit;
-        }
-    }
-    let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
-    if let Some(name) = args.playbook.as_deref().filter(|name| !names.contains(name)) {
-        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
-        return CliExit::UsageError;
     }
     let runtime = match build_runtime() {
         Ok(runtime) => runtime,
@@ -127,25 +110,65 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
     exit
 }
 
+/// Checks that the cluster, the node and the playbook in the arguments exist.
+fn validate_args(args: &ExplainArgs, config: &Config, playbooks: &[Playbook]) -> Result<(), CliExit> {
+    if let Some(name) = &args.cluster {
+        require_cluster(name, config)?;
+    }
+    if let Some(node) = &args.node {
+        let clusters: Vec<_> = config
+            .clusters
+            .iter()
+            .filter(|cluster| args.cluster.as_ref().is_none_or(|name| *name == cluster.name))
+            .collect();
+        let is_known = clusters.iter().flat_map(|cluster| &cluster.nodes).any(|candidate| candidate.name == *node);
+        if !is_known && let Some(first) = clusters.first() {
+            require_node(node, first)?;
+        }
+    }
+    let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
+    if let Some(name) = args.playbook.as_deref()
+        && !names.contains(&name)
+    {
+        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        return Err(CliExit::UsageError);
+    }
+    Ok(())
+}
+
 /// Returns a warning about options that need the daemon, with an alternative command. `None` if none was given.
 fn ignored_options_warning(args: &ExplainArgs, config: &Config) -> Option<String> {
-    let playbook = args.playbook.iter().map(|name| format!("--playbook {name}"));
-    let node = args.node.iter().map(|name| format!("--node {name}"));
-    let options = playbook.chain(node).chain(args.all.then(|| "--all".to_owned())).collect::<Vec<_>>().join(" ");
-    let cluster = match &args.cluster {
-        _ if config.clusters.len() == 1 => String::new(),
-        named => format!(" --cluster {}", named.as_deref().unwrap_or("NAME")),
+    let mut options = Vec::new();
+    if let Some(name) = &args.playbook {
+        options.push(format!("--playbook {name}"));
+    }
+    if let Some(name) = &args.node {
+        options.push(format!("--node {name}"));
+    }
+    if args.all {
+        options.push("--all".to_owned());
+    }
+    if options.is_empty() {
+        return None;
+    }
+    let options = options.join(" ");
+    let cluster = if config.clusters.len() == 1 {
+        String::new()
+    } else {
+        format!(" --cluster {}", args.cluster.as_deref().unwrap_or("NAME"))
     };
     let command = format!("{} recover --dry-run{cluster} {options}", self_invocation(config));
-    (!options.is_empty())
-        .then(|| format!("defib: one look ignores {options}. To see what playbooks would do: {command}"))
+    Some(format!("defib: one look ignores {options}. To see what playbooks would do: {command}"))
 }
 
 async fn fetch_explanations(
     args: &ExplainArgs,
     client: &DaemonClient,
 ) -> Result<Vec<ClusterExplanation>, DaemonClientError> {
-    let path = args.cluster.as_ref().map_or_else(|| "status".to_owned(), |name| format!("status?cluster={name}"));
+    let path = match &args.cluster {
+        Some(name) => format!("status?cluster={name}"),
+        None => "status".to_owned(),
+    };
     let states: Vec<ClusterStateJson> = client.get(&path).await?;
     let mut explanations = Vec::new();
     for state in states {
@@ -204,7 +227,9 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
             && args.node.as_ref().is_none_or(|name| node == *name)
     };
     let run = state.run.as_ref().filter(|run| is_selected(&run.playbook, &run.node));
-    lines.extend(run.map(|run| format!("  {} {}: {}", run.playbook, run.node, run.phase)));
+    if let Some(run) = run {
+        lines.push(format!("  {} {}: {}", run.playbook, run.node, run.phase));
+    }
     let is_shown = |plan: &&PlaybookPlanJson| {
         let is_running = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
         !is_running
@@ -220,7 +245,9 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
         let pending =
             if pending.is_empty() { "starts now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
         lines.push(format!("  {} {}: {pending}", plan.playbook, plan.node));
-        lines.extend(plan.unproven.then(|| plan::UNPROVEN_WARNING.to_owned()));
+        if plan.unproven {
+            lines.push(plan::UNPROVEN_WARNING.to_owned());
+        }
     }
     let blocked = plans.iter().filter(|plan| !plan.would_run);
     let blocked = blocked.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));

@@ -21,20 +21,16 @@ const HELP_COLUMNS: usize = 72;
 
 /// Installs a help template that groups the subcommands. clap supports only a flat list.
 pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
-    let sort_key = |name: &str| {
-        let position_in_group = |(group, (_, names)): (usize, &(&str, &[&str]))| {
-            Some((group, names.iter().position(|listed| *listed == name)?))
-        };
-        COMMAND_GROUPS.iter().enumerate().find_map(position_in_group).unwrap_or((COMMAND_GROUPS.len() - 1, usize::MAX))
-    };
     let mut commands: Vec<_> =
-        command.get_subcommands().map(|subcommand| (sort_key(subcommand.get_name()), subcommand)).collect();
+        command.get_subcommands().map(|subcommand| (help_position(subcommand.get_name()), subcommand)).collect();
     commands.sort_by_key(|(key, _)| *key);
     let name_width = commands.iter().map(|(_, subcommand)| subcommand.get_name().len()).max().unwrap_or(0);
     // The packaging script and the released-interface test parse this list: a command line starts with two spaces.
     let mut lines = vec!["Commands:".to_owned()];
     for group in commands.chunk_by(|(previous, _), (next, _)| previous.0 == next.0) {
-        lines.extend(group.first().map(|((index, _), _)| format!(" {}", COMMAND_GROUPS[*index].0.to_uppercase())));
+        if let Some(((index, _), _)) = group.first() {
+            lines.push(format!(" {}", COMMAND_GROUPS[*index].0.to_uppercase()));
+        }
         for (_, subcommand) in group {
             let description = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
             lines.extend(wrap(
@@ -50,11 +46,24 @@ pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
     ))
 }
 
+/// Returns the index of a command's group, and the command's position in it.
+fn help_position(name: &str) -> (usize, usize) {
+    for (group, (_, names)) in COMMAND_GROUPS.iter().enumerate() {
+        if let Some(position) = names.iter().position(|listed| *listed == name) {
+            return (group, position);
+        }
+    }
+    (COMMAND_GROUPS.len() - 1, usize::MAX)
+}
+
 /// Suggests next steps for the setup state of this host. Exits with a usage error, so that a script that omits the
 /// subcommand does not read the result as "healthy".
 pub(super) fn print_getting_started(file: &Path) -> CliExit {
     let config = load_config_lenient(file);
-    let command_prefix = config.as_ref().map_or_else(|| "defib".to_owned(), self_invocation);
+    let command_prefix = match &config {
+        Some(config) => self_invocation(config),
+        None => "defib".to_owned(),
+    };
     let (situation, commands): (String, &[(&str, &str)]) = match &config {
         Some(config) if crate::journal::writer_pid(&config.journal_dir).is_some() => (
             "It runs on this host.".to_owned(),

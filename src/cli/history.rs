@@ -66,8 +66,8 @@ fn list_history(
     config: &Config,
 ) -> Result<CliExit, JournalError> {
     let limit = usize::try_from(args.limit).unwrap_or(usize::MAX);
-    let (kinds, except) = args.kind_filters();
-    let filter = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &except, ..RecordFilter::default() };
+    let (kinds, excluded_kinds) = args.kind_filters();
+    let filter = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &excluded_kinds, ..RecordFilter::default() };
     // Count first, so that rows the daemon adds meanwhile are not reported as omitted older rows.
     let total = reader.count(&filter)?;
     let mut records = reader.query_records(limit, &filter)?;
@@ -114,12 +114,20 @@ fn list_history(
 impl HistoryArgs {
     /// Returns the row kinds to include (empty for all) and to exclude.
     fn kind_filters(&self) -> (Vec<&'static str>, Vec<&'static str>) {
-        let blocker_kind = |listed: bool| listed.then_some(BLOCKER_KIND);
-        match self.output {
-            _ if self.actions => (ACTION_KINDS.into_iter().chain(blocker_kind(self.blocks)).collect(), Vec::new()),
-            OutputFormat::Json => (Vec::new(), Vec::new()),
-            OutputFormat::Text => (Vec::new(), HIDDEN_KINDS.into_iter().chain(blocker_kind(!self.blocks)).collect()),
+        let mut included = Vec::new();
+        let mut excluded = Vec::new();
+        if self.actions {
+            included.extend(ACTION_KINDS);
+            if self.blocks {
+                included.push(BLOCKER_KIND);
+            }
+        } else if self.output == OutputFormat::Text {
+            excluded.extend(HIDDEN_KINDS);
+            if !self.blocks {
+                excluded.push(BLOCKER_KIND);
+            }
         }
+        (included, excluded)
     }
 }
 
@@ -165,7 +173,10 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     if model {
         print_line(crate::api::SIMULATION_NOTICE);
     }
-    let line = line::from_body(&row.body).map_or_else(|| row.kind.clone(), |line| line.to_string());
+    let line = match line::from_body(&row.body) {
+        Some(line) => line.to_string(),
+        None => row.kind.clone(),
+    };
     print_line(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_date_time(row.at_ms), row.cluster));
     print_json(&row.json)
 }

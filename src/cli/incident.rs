@@ -72,9 +72,10 @@ impl IncidentSelector {
         config: &Config,
     ) -> Result<&'a IncidentEntry, CliExit> {
         let journal = config.journal_dir.display();
-        let damage_note = damaged.describe("record", "seq");
-        let damage_note =
-            damage_note.map_or_else(String::new, |rows| format!("; damaged rows may have told of one: {rows}"));
+        let damage_note = match damaged.describe("record", "seq") {
+            Some(rows) => format!("; damaged rows may have told of one: {rows}"),
+            None => String::new(),
+        };
         let Some(newest) = known.iter().find(|incident| incident.outage).or(known.first()) else {
             print_error(&format!(
                 "defib: the journal in {journal} has no incident{damage_note}; `defib history` shows what it has"

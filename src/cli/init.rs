@@ -133,22 +133,25 @@ fn default_talosconfig() -> Result<PathBuf, String> {
 }
 
 fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
-    let talosconfig = args.talosconfig.clone().map_or_else(default_talosconfig, Ok)?;
-    let outline = read_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;
-    let endpoints = if args.endpoints.is_empty() { &outline.endpoints } else { &args.endpoints };
-    let nodes = if args.endpoints.is_empty() { outline.nodes.as_slice() } else { &[] };
+    let talosconfig = match &args.talosconfig {
+        Some(file) => file.clone(),
+        None => default_talosconfig()?,
+    };
+    let summary = read_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;
+    let endpoints = if args.endpoints.is_empty() { &summary.endpoints } else { &args.endpoints };
+    let nodes = if args.endpoints.is_empty() { summary.nodes.as_slice() } else { &[] };
     if endpoints.is_empty() {
         return Err(format!(
             "the context {} names no endpoint: name a control-plane node with --endpoint ADDRESS",
-            outline.context
+            summary.context
         ));
     }
     let runtime = build_runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
-    let talos = TalosCredential { talosconfig, context: Some(outline.context.clone()) };
-    let kubeconfig = args.kubeconfig.as_deref().map(|file| (file, kube_context::read_context(file, &outline.context)));
+    let talos = TalosCredential { talosconfig, context: Some(summary.context.clone()) };
+    let kubeconfig = args.kubeconfig.as_deref().map(|file| (file, kube_context::read_context(file, &summary.context)));
     let server = match &kubeconfig {
         Some((_, context)) => context.as_ref().ok().and_then(SelectedKubeContext::direct_server),
-        None => kube_context::from_default_kubeconfigs(&outline.context).and_then(|context| context.direct_server()),
+        None => kube_context::from_default_kubeconfigs(&summary.context).and_then(|context| context.direct_server()),
     };
     let discovered = runtime.block_on(async {
         let plane = discover_control_plane(endpoints, nodes, &talos, args.offline).await?.truncate_to_limit();
@@ -157,7 +160,9 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
     // A thread may still be blocked in a DNS lookup.
     runtime.shutdown_background();
     let (vip, plane) = discovered?;
-    vip.iter().for_each(|vip| print_error(&format!("defib: the VIP is {}: {}", vip.address, vip.reason)));
+    if let Some(vip) = &vip {
+        print_error(&format!("defib: the VIP is {}: {}", vip.address, vip.reason));
+    }
     if !plane.omitted.is_empty() {
         let names = plane.omitted.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
         print_error(&format!("defib: left out: {names}. Add each control-plane node under `nodes`, with its address"));
@@ -169,10 +174,14 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
     });
     // Do not pin a sole context: its name contains the role, and a talosconfig for another role may replace the file.
     // Pin one of several, because talosctl may change the current context.
-    let context_name = args.context.clone().or_else(|| (!outline.is_only_context).then(|| outline.context.clone()));
+    let context_name = match &args.context {
+        Some(name) => Some(name.clone()),
+        None if summary.is_only_context => None,
+        None => Some(summary.context.clone()),
+    };
     let talos = TalosCredential { context: context_name, ..talos };
     Ok(ConfigDraft {
-        cluster: outline.context,
+        cluster: summary.context,
         talos,
         control_plane: plane,
         vip,
@@ -219,8 +228,11 @@ async fn discover_control_plane(
 
 /// Returns the absolute directory of the output file, or an empty path for stdout.
 fn output_dir(output: &Path) -> PathBuf {
-    let absolute = (output != Path::new("-")).then(|| std::path::absolute(output).ok()).flatten();
-    absolute.and_then(|absolute| absolute.parent().map(Path::to_owned)).unwrap_or_default()
+    if output == Path::new("-") {
+        return PathBuf::new();
+    }
+    let Ok(absolute) = std::path::absolute(output) else { return PathBuf::new() };
+    absolute.parent().map(Path::to_owned).unwrap_or_default()
 }
 
 /// Returns the deduplicated endpoint addresses and the names that could not be resolved.
@@ -237,7 +249,10 @@ async fn resolve_endpoints(endpoints: &[String], offline: bool, deadline: Instan
             None if offline => Vec::new(),
             None => {
                 let lookup = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port));
-                timeout_at(deadline, lookup).await.ok().and_then(Result::ok).map(Iterator::collect).unwrap_or_default()
+                match timeout_at(deadline, lookup).await {
+                    Ok(Ok(found)) => found.collect(),
+                    _ => Vec::new(),
+                }
             }
         };
         if resolved.is_empty() {
@@ -299,11 +314,17 @@ fn nodes_from_members(list: &EtcdMembers) -> Option<Vec<DiscoveredNode>> {
         let host = url.split_once("://")?.1.rsplit_once(':')?.0;
         host.trim_matches(['[', ']']).parse::<IpAddr>().ok().map(|address| address.to_canonical())
     };
-    let nodes = list.members.iter().map(|member| {
+    let mut nodes = Vec::new();
+    for member in &list.members {
         let address = member.peer_urls.iter().chain(&member.client_urls).find_map(parse_host)?;
-        (!member.name.is_empty()).then(|| DiscoveredNode { name: member.name.clone(), address })
-    });
-    let mut nodes = nodes.collect::<Option<Vec<_>>>().filter(|nodes| !nodes.is_empty())?;
+        if member.name.is_empty() {
+            return None;
+        }
+        nodes.push(DiscoveredNode { name: member.name.clone(), address });
+    }
+    if nodes.is_empty() {
+        return None;
+    }
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     Some(nodes)
 }

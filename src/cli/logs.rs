@@ -72,7 +72,9 @@ struct LogSender {
 }
 
 pub(super) fn main(args: &LogsArgs, config: &Config) -> CliExit {
-    if let Some(Err(exit)) = args.cluster.as_deref().map(|name| require_cluster(name, config)) {
+    if let Some(name) = args.cluster.as_deref()
+        && let Err(exit) = require_cluster(name, config)
+    {
         return exit;
     }
     let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
@@ -161,7 +163,9 @@ fn unknown_senders(log_dir: &LogDirectory, filter: Option<IpAddr>) -> io::Result
     let mut last_seen = BTreeMap::new();
     for line in log_dir.unknown_senders_log().read_all() {
         let line = line?;
-        last_seen.extend(filter.is_none_or(|filter| filter == line.from).then_some((line.from, line.received_ms)));
+        if filter.is_none_or(|filter| filter == line.from) {
+            last_seen.insert(line.from, line.received_ms);
+        }
     }
     let sender = |(address, at_ms): (IpAddr, i64)| LogSender {
         cluster: None,
@@ -180,16 +184,19 @@ fn print_senders(senders: &[LogSender], output: OutputFormat, now: UnixMs) -> Cl
     if output == OutputFormat::Json {
         return print_json(&serde_json::json!({ "version": API_VERSION, "senders": senders }));
     }
-    let rows = senders.iter().map(|sender| {
-        let last = sender.last_ms.map_or_else(|| "none".to_owned(), |last_ms| format_time_ago(last_ms, now));
-        [sender.name.clone(), sender.cluster.clone().unwrap_or_else(|| "(unknown)".to_owned()), last]
-    });
-    let rows: Vec<[String; 3]> =
-        [["SENDER", "CLUSTER", "LAST LINE"].map(str::to_owned)].into_iter().chain(rows).collect();
+    let mut rows = vec![["SENDER", "CLUSTER", "LAST LINE"].map(str::to_owned)];
+    for sender in senders {
+        let last = match sender.last_ms {
+            Some(last_ms) => format_time_ago(last_ms, now),
+            None => "none".to_owned(),
+        };
+        rows.push([sender.name.clone(), sender.cluster.clone().unwrap_or_else(|| "(unknown)".to_owned()), last]);
+    }
     let [name_width, cluster_width] =
         [0, 1].map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
-    rows.iter()
-        .for_each(|[name, cluster, last]| print_line(&format!("{name:name_width$}  {cluster:cluster_width$}  {last}")));
+    for [name, cluster, last] in &rows {
+        print_line(&format!("{name:name_width$}  {cluster:cluster_width$}  {last}"));
+    }
     CliExit::Success
 }
 
@@ -207,7 +214,10 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
     if args.follow {
         print_error(&format!("defib: {last_line_note}"));
     }
-    let since = args.since.or(args.follow.then_some(FOLLOW_BACKLOG));
+    let since = match args.since {
+        None if args.follow => Some(FOLLOW_BACKLOG),
+        since => since,
+    };
     let mut lines = sender.log.read_since(&LogStream::ALL, since.map_or(i64::MIN, |since| now.before(since).0));
     let grep = args.grep.as_deref().unwrap_or_default();
     let is_selected =
@@ -218,9 +228,11 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
         let written = match lines.next().transpose()? {
             Some(line) if is_selected(&line) => {
                 found = true;
-                let json =
-                    (args.output == OutputFormat::Json).then(|| serde_json::to_string(&line).unwrap_or_default());
-                writeln!(stdout, "{}", escape_invisible(&json.unwrap_or_else(|| line.to_string())))
+                let text = match args.output {
+                    OutputFormat::Json => serde_json::to_string(&line).unwrap_or_default(),
+                    OutputFormat::Text => line.to_string(),
+                };
+                writeln!(stdout, "{}", escape_invisible(&text))
             }
             Some(_) => Ok(()),
             None if args.follow => stdout.flush().map(|()| std::thread::sleep(FOLLOW_INTERVAL)),

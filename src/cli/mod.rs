@@ -214,9 +214,9 @@ pub fn main() -> CliExit {
         }
     };
     // The daemon keeps running if its stdout is closed: its records are in the journal.
-    let daemon = matches!(cli.command, Some(CliCommand::Run));
+    let is_daemon = matches!(cli.command, Some(CliCommand::Run));
     let exit = dispatch(cli);
-    if daemon { exit } else { output::final_exit_code(exit) }
+    if is_daemon { exit } else { output::final_exit_code(exit) }
 }
 
 fn dispatch(cli: CliArgs) -> CliExit {
@@ -293,8 +293,8 @@ fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) 
         Ok((config, playbooks)) => return command(config, playbooks),
         Err(problems) => problems,
     };
-    let shipped = || playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, None).ok();
-    let Some((config, playbooks)) = load_config_lenient(file).and_then(|config| Some((config, shipped()?))) else {
+    let Some(config) = load_config_lenient(file) else { return report_config_problems(file, &problems) };
+    let Ok(playbooks) = playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, None) else {
         return report_config_problems(file, &problems);
     };
     let file = shell_quote(file);
@@ -400,13 +400,19 @@ fn require_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
 
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
 fn recorded_cluster(name: &str, config: &Config) -> Result<String, CliExit> {
-    let recorded = || {
-        let reader = JournalReader::open(&config.journal_dir).ok()?;
-        let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
-        if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
-    };
     let is_former = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
-    is_former.then(recorded).flatten().map_or_else(|| require_cluster(name, config).map(|()| name.to_owned()), Ok)
+    if is_former && let Some(recorded) = name_in_journal(name, config) {
+        return Ok(recorded);
+    }
+    require_cluster(name, config)?;
+    Ok(name.to_owned())
+}
+
+/// Returns `name` if the journal has rows under it, or else the name to which that cluster was renamed.
+fn name_in_journal(name: &str, config: &Config) -> Option<String> {
+    let reader = JournalReader::open(&config.journal_dir).ok()?;
+    let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
+    if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
 }
 
 /// Whether the journal belongs to a rehearsal.

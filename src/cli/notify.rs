@@ -17,7 +17,7 @@ use crate::sanitize::escape_invisible;
     Exit codes: 0 everybody took it, 2 misuse, or nobody is named, 4 somebody did not take it")]
 pub(super) struct NotifyArgs {
     #[command(subcommand)]
-    what: NotifySubcommand,
+    command: NotifySubcommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -27,7 +27,7 @@ enum NotifySubcommand {
 }
 
 pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
-    let NotifySubcommand::Test = args.what;
+    let NotifySubcommand::Test = args.command;
     if config.receivers.is_empty() {
         print_error(&format!("defib: {} names nobody under `notify:`", config.file.display()));
         return CliExit::UsageError;
@@ -58,7 +58,8 @@ async fn send_test_messages(config: &Config) -> CliExit {
             print_error(&warning.to_string());
         }
         let sent = send_notification(receiver, &notice, now).await;
-        if let Some(warning) = sent.as_ref().ok().and_then(|response| ResponseError::tolerated(receiver.kind, response))
+        if let Ok(response) = &sent
+            && let Some(warning) = ResponseError::tolerated(receiver.kind, response)
         {
             print_error(&format!("defib: warning: {name}: {warning}"));
         }

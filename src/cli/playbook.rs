@@ -24,7 +24,7 @@ use crate::yaml::{YamlErrors, suggest_or_list};
     Exit codes: 0 done, or nothing is wrong; 2 misuse, or something is wrong")]
 pub(super) struct PlaybookArgs {
     #[command(subcommand)]
-    what: PlaybookSubcommand,
+    command: PlaybookSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -52,14 +52,13 @@ enum PlaybookSubcommand {
 }
 
 pub(super) fn main(args: &PlaybookArgs, config: &Path) -> CliExit {
-    let result = match &args.what {
+    let result = match &args.command {
         PlaybookSubcommand::Schema => return print_json(&playbook::playbook_schema()),
         PlaybookSubcommand::Lint { files } => lint(files, config),
-        PlaybookSubcommand::List { output } => {
-            load_config_and_playbooks(config).map(|(config, sheets)| list_playbooks(*output, config.as_ref(), &sheets))
-        }
+        PlaybookSubcommand::List { output } => load_config_and_playbooks(config)
+            .map(|(config, sources)| list_playbooks(*output, config.as_ref(), &sources)),
         PlaybookSubcommand::Show { name } => {
-            load_config_and_playbooks(config).map(|(_, sheets)| show_playbook(name, &sheets))
+            load_config_and_playbooks(config).map(|(_, sources)| show_playbook(name, &sources))
         }
     };
     result.unwrap_or_else(|problems| {

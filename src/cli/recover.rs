@@ -189,7 +189,9 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
         Err(CliExit::UsageError)
     };
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
-    if let Some(name) = args.playbook.as_deref().filter(|name| !names.contains(name)) {
+    if let Some(name) = args.playbook.as_deref()
+        && !names.contains(&name)
+    {
         return usage_error(format!("no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
     }
     for name in [&args.node, &args.confirm].into_iter().flatten() {
@@ -309,7 +311,7 @@ struct RecoverSession<'a> {
     cluster: &'a str,
     /// The loop runs in this process, and has no earlier observations.
     in_process: bool,
-    /// The command prefix for suggested `command_prefix` invocations.
+    /// The command prefix for suggested `defib` invocations.
     command_prefix: &'a str,
     /// A run was requested, so only the loop knows the result.
     run_requested: Cell<bool>,
@@ -469,7 +471,7 @@ impl<'a> RecoverSession<'a> {
         runs: Vec<String>,
     ) -> CliExit {
         if self.args.output == OutputFormat::Json {
-            let other_plans = options.other_plans.iter().filter(|_| self.args.all);
+            let other_plans = if self.args.all { options.other_plans.as_slice() } else { &[] };
             let json = RecoverResultJson {
                 version: api::API_VERSION,
                 cluster: self.cluster.to_owned(),

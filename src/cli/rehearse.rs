@@ -127,8 +127,10 @@ fn parse_speed(text: &str) -> Result<RehearsalSpeed, String> {
     if text == "max" {
         return Ok(RehearsalSpeed::Max);
     }
-    let factor = text.trim_end_matches('x').parse::<f64>().ok().filter(|factor| (0.1..=100_000.0).contains(factor));
-    factor.map(RehearsalSpeed::Factor).ok_or_else(|| "a number from 0.1 to 100000, or max".to_owned())
+    match text.trim_end_matches('x').parse::<f64>() {
+        Ok(factor) if (0.1..=100_000.0).contains(&factor) => Ok(RehearsalSpeed::Factor(factor)),
+        _ => Err("a number from 0.1 to 100000, or max".to_owned()),
+    }
 }
 
 pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
@@ -150,12 +152,13 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
             return CliExit::UsageError;
         }
     };
-    let skipped = args.playbooks.as_deref().and_then(playbook::skipped_files_warning);
-    skipped
-        .into_iter()
-        .chain(compose::superseded_warnings(&playbooks))
-        .for_each(|text| print_error(&format!("defib: {text}")));
-    if let Some(address) = args.listen.filter(|address| !address.ip().is_loopback()) {
+    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
+        print_error(&format!("defib: {text}"));
+    }
+    compose::superseded_warnings(&playbooks).for_each(|text| print_error(&format!("defib: {text}")));
+    if let Some(address) = args.listen
+        && !address.ip().is_loopback()
+    {
         print_error(&format!("defib: {address} is no address of the loopback: --listen 127.0.0.1:PORT"));
         return CliExit::UsageError;
     }
@@ -176,7 +179,10 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
             return CliExit::UsageError;
         }
     };
-    let ephemeral_addr = args.keep.then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+    let listen = match args.listen {
+        None if args.keep => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
+        listen => listen,
+    };
     let mut settings = world::model_settings(3, args.mode.into(), playbooks);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
     if story.on_hypervisor.is_some() {
@@ -185,7 +191,7 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     let rehearsal = RehearsalConfig {
         settings,
         journal: dir.path.clone(),
-        listen: args.listen.or(ephemeral_addr),
+        listen,
         speed: speed_factor(args.speed, &story, !notify.is_empty()),
         seed: args.seed,
         keep: args.keep,
@@ -212,19 +218,22 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConf
     if !args.notify {
         return Ok(Vec::new());
     }
-    if args.speed.is_some_and(|speed| {
-        speed == RehearsalSpeed::Max || matches!(speed, RehearsalSpeed::Factor(factor) if factor > MAX_NOTIFY_SPEED)
-    }) {
+    let too_fast = match args.speed {
+        Some(RehearsalSpeed::Max) => true,
+        Some(RehearsalSpeed::Factor(factor)) => factor > MAX_NOTIFY_SPEED,
+        None => false,
+    };
+    if too_fast {
         return Err(
             "defib: --notify needs --speed 10 or less: a faster outage is over before anybody is told".to_owned()
         );
     }
     let config = config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
     let receivers: Vec<ReceiverConfig> = config.receivers.iter().filter_map(ReceiverConfig::for_rehearsal).collect();
-    if let Some(fault) =
-        receivers.iter().find_map(|receiver| file_checks::check_receiver(&config, receiver).into_iter().next())
-    {
-        return Err(fault.to_string());
+    for receiver in &receivers {
+        if let Some(fault) = file_checks::check_receiver(&config, receiver).into_iter().next() {
+            return Err(fault.to_string());
+        }
     }
     if receivers.is_empty() {
         return Err(format!("defib: {} names no receiver that people read under `notify:`", file.display()));
@@ -239,7 +248,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     let mut printer = RehearsalPrinter {
         is_text: args.output == OutputFormat::Text,
         command_prefix: format!("defib --config {}", shell_quote(&dir.config_path())),
-        timeline: (!args.all).then(|| TimelineBuilder::new(harmless, args.holds)),
+        timeline: if args.all { None } else { Some(TimelineBuilder::new(harmless, args.holds)) },
         lines: Vec::new(),
         pending_proposal: None,
         verdict: None,
@@ -276,7 +285,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
             "version": crate::api::API_VERSION, "model": true, "story": rehearsal.story.name, "seed": rehearsal.seed,
             "mode": rehearsal.settings.mode.to_string(), "lines": printer.lines, "verdict": verdict,
         });
-        if let Some(fields) = value.as_object_mut().filter(|_| keeps_journal) {
+        if keeps_journal && let Some(fields) = value.as_object_mut() {
             fields.insert("journal".to_owned(), json!(dir.path.display().to_string()));
         }
         return print_json(&value).max(verdict.exit_code());
@@ -293,7 +302,7 @@ fn evaluate_rehearsal(rehearsal: &RehearsalConfig, played: &RehearsalResult) -> 
 /// Prints the rehearsal as it happens, and collects the lines for the JSON.
 struct RehearsalPrinter {
     is_text: bool,
-    /// How to call `command_prefix` for this rehearsal.
+    /// How to call `defib` for this rehearsal.
     command_prefix: String,
     /// `None` with `--all`: every journal line is printed as it is.
     timeline: Option<TimelineBuilder>,
@@ -317,7 +326,9 @@ impl RehearsalPrinter {
                 &format!("{} on {}", announcement.playbook, announcement.node),
             );
         }
-        if let Some(timeline) = self.timeline.as_mut().filter(|_| self.is_text) {
+        if self.is_text
+            && let Some(timeline) = &mut self.timeline
+        {
             match event {
                 RehearsalEvent::Cue(cue) => timeline.on_cue(at, cue.injects, &cue.text),
                 RehearsalEvent::ModelChange(ModelEvent::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
@@ -347,10 +358,11 @@ impl RehearsalPrinter {
 
     /// Prints the approval prompt immediately. The command is never wrapped.
     fn prompt_approval(&mut self, at: UnixMs, run: &str, proposal: &str) {
-        self.timeline
-            .iter_mut()
-            .flat_map(TimelineBuilder::drain_all)
-            .for_each(|entry| print_timeline_entry(&entry, &self.command_prefix));
+        if let Some(timeline) = &mut self.timeline {
+            for entry in timeline.drain_all() {
+                print_timeline_entry(&entry, &self.command_prefix);
+            }
+        }
         let line = format!(
             "{}  defib    proposes {proposal}, and waits for you. Type this in a second terminal:",
             format_elapsed(at)
@@ -367,7 +379,9 @@ impl RehearsalPrinter {
         dir: &RehearsalDir,
     ) -> RehearsalVerdict {
         let verdict = evaluate_rehearsal(rehearsal, played);
-        if let Some(timeline) = self.timeline.as_mut().filter(|_| self.is_text) {
+        if self.is_text
+            && let Some(timeline) = &mut self.timeline
+        {
             timeline.drain_all().iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
             let hidden = timeline.omitted;
             self.print_raw(&format!("{:>9}  ({hidden} smaller events are not shown; --all shows them)", ""));
@@ -412,18 +426,21 @@ fn print_timeline_entry(entry: &TimelineEntry, command_prefix: &str) {
 
 /// Formats the time since the first fault.
 fn format_elapsed(at: UnixMs) -> String {
-    let since = rehearsal::since_first_cue(at);
-    format!("{:>9}", since.map_or_else(|| "-".to_owned(), |since| format!("{:.1} s", since.as_secs_f64())))
+    let elapsed = match rehearsal::since_first_cue(at) {
+        Some(since) => format!("{:.1} s", since.as_secs_f64()),
+        None => "-".to_owned(),
+    };
+    format!("{elapsed:>9}")
 }
 
 fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String> {
-    let Scenario { name, description: about, .. } = &rehearsal.story;
+    let Scenario { name, description, .. } = &rehearsal.story;
     let speed =
         rehearsal.speed.map_or("as fast as it goes".to_owned(), |speed| format!("{speed} virtual seconds a second"));
     let mode = rehearsal.settings.mode;
     let seed = rehearsal.seed;
     let text = [
-        format!("MODEL  {name}: {about}."),
+        format!("MODEL  {name}: {description}."),
         "       Three modelled nodes in virtual time, watched by the real program. No figure is a measurement."
             .to_owned(),
         format!("       Mode {mode}, seed {seed}, {speed}. Times count from the first fault."),

@@ -99,17 +99,8 @@ fn apply_overrides(
     let load = |dir| playbook::load_recorded(&texts, dir).map_err(|problems| vec![problems.to_string()]);
     let recorded = load(None)?;
     let mut playbooks = load(args.playbooks.as_deref())?;
-    let mut changes = Vec::new();
+    let mut changes = describe_playbook_changes(header, &playbooks);
     let mut problems = Vec::new();
-    for playbook in &playbooks {
-        match header.playbooks.iter().find(|(name, _)| *name == playbook.name) {
-            None => changes.push(format!("playbook {} is new", playbook.name)),
-            Some((_, text)) if *text != playbook.source => {
-                changes.push(format!("playbook {} is another", playbook.name))
-            }
-            Some(_) => {}
-        }
-    }
     let mut thresholds = header.settings.cluster.thresholds.clone();
     let mut disruptive = header.settings.disruptive;
     let allowed: BTreeSet<String> =
@@ -122,19 +113,22 @@ fn apply_overrides(
         }
     }
     // Mistakes that the recording already had are not reported: those settings were in force.
-    problems.extend(
-        lint_playbooks(&playbooks, &allowed, &thresholds)
-            .into_iter()
-            .filter(|problem| !existing_problems.contains(problem)),
-    );
+    for problem in lint_playbooks(&playbooks, &allowed, &thresholds) {
+        if !existing_problems.contains(&problem) {
+            problems.push(problem);
+        }
+    }
     let names: Vec<&str> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
-    problems.extend(
-        args.arm.iter().filter(|name| !names.contains(&name.as_str())).map(|name| unknown_name_message(name, &names)),
-    );
-    let violations = diagnosis::ALL_RULES.iter().flat_map(|rule| {
-        thresholds.order_violations(rule.thresholds).into_iter().map(|violation| (rule.name, violation))
-    });
-    problems.extend(violations.map(|(finding, violation)| format!("defib: --set {finding}: {violation}")));
+    for name in &args.arm {
+        if !names.contains(&name.as_str()) {
+            problems.push(unknown_name_message(name, &names));
+        }
+    }
+    for rule in diagnosis::ALL_RULES.iter() {
+        for violation in thresholds.order_violations(rule.thresholds) {
+            problems.push(format!("defib: --set {}: {violation}", rule.name));
+        }
+    }
     if !problems.is_empty() {
         return Err(problems);
     }
@@ -143,10 +137,37 @@ fn apply_overrides(
     for cluster in settings.clusters.values_mut() {
         cluster.thresholds = thresholds.clone();
     }
-    if let Some(mode) = args.mode.filter(|mode| *mode != header.mode) {
+    if let Some(mode) = args.mode
+        && mode != header.mode
+    {
         changes.push(format!("mode {mode} in place of {}", header.mode));
         settings.mode = mode;
     }
+    changes.extend(override_allowed_playbooks(args, &playbooks, &mut settings));
+    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
+        print_error(&format!("defib: {text}"));
+    }
+    Ok((replay::recorded_settings(header, recorded), settings, changes))
+}
+
+/// Describes each playbook that is new, or differs from the recorded one.
+fn describe_playbook_changes(header: &RecordingHeader, playbooks: &[Playbook]) -> Vec<String> {
+    let mut changes = Vec::new();
+    for playbook in playbooks {
+        match header.playbooks.iter().find(|(name, _)| *name == playbook.name) {
+            None => changes.push(format!("playbook {} is new", playbook.name)),
+            Some((_, text)) if *text != playbook.source => {
+                changes.push(format!("playbook {} is another", playbook.name));
+            }
+            Some(_) => {}
+        }
+    }
+    changes
+}
+
+/// Allows the playbooks of `--arm`, disallows those that `--playbooks` supersedes, and describes each change.
+fn override_allowed_playbooks(args: &ReplayArgs, playbooks: &[Playbook], settings: &mut FleetSettings) -> Vec<String> {
+    let mut changes = Vec::new();
     for cluster in settings.clusters.values_mut() {
         for name in &args.arm {
             if cluster.allowed_playbooks.insert(name.clone()) {
@@ -154,17 +175,14 @@ fn apply_overrides(
             }
         }
         // As in the daemon, a custom playbook supersedes a built-in one for the same finding.
-        let is_superseded = |candidate: &&Playbook| playbook::superseded_by(&playbooks, candidate).is_some();
+        let is_superseded = |candidate: &&Playbook| playbook::superseded_by(playbooks, candidate).is_some();
         for name in playbooks.iter().filter(is_superseded).map(|candidate| &candidate.name) {
             if args.playbooks.is_some() && cluster.allowed_playbooks.remove(name) {
                 changes.push(format!("{name} steps back"));
             }
         }
     }
-    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
-        print_error(&format!("defib: {text}"));
-    }
-    Ok((replay::recorded_settings(header, recorded), settings, changes))
+    changes
 }
 
 /// Lints the overridden playbooks. Allowed playbooks are checked against the cluster's thresholds, as when a

@@ -23,24 +23,26 @@ use crate::report::postmortem::{PostmortemInput, build_postmortem, log_statement
     Exit codes: 0 written, 2 misuse, or no such incident, 4 there is no journal, or no incident in it")]
 pub(super) struct ReportArgs {
     #[command(flatten)]
-    which: IncidentSelector,
+    selector: IncidentSelector,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
 
 pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -> CliExit {
-    let incident = match args.which.load(config) {
+    let incident = match args.selector.load(config) {
         Ok(incident) => incident,
         Err(exit) => return exit,
     };
     let cluster = config.clusters.iter().find(|entry| entry.name == incident.cluster);
     let multi_cluster = config.clusters.len() > 1;
-    let unknown = || WatchedCluster { name: incident.cluster.clone(), ..WatchedCluster::default() };
-    let watched = cluster.map_or_else(unknown, |entry| compose::cluster_info(entry, multi_cluster));
+    let watched = match cluster {
+        Some(cluster) => compose::cluster_info(cluster, multi_cluster),
+        None => WatchedCluster { name: incident.cluster.clone(), ..WatchedCluster::default() },
+    };
     // The simulated machines run Talos.
     let watched = WatchedCluster { talos: watched.talos || incident.is_model, ..watched };
-    let cluster_info = watched.text_context(config.mode);
+    let context = watched.text_context(config.mode);
     let harmless = playbooks
         .iter()
         .filter(|playbook| playbook.proof == PlaybookProof::Harmless)
@@ -48,7 +50,7 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
     let harmless: BTreeSet<String> = harmless.collect();
     let daemon_running = !incident.is_model && writer_pid(&config.journal_dir).is_some();
     let postmortem = build_postmortem(PostmortemInput {
-        context: cluster_info,
+        context,
         incident: &incident.id,
         rows: &incident.rows,
         damaged: &incident.damaged.newest,

@@ -42,7 +42,9 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
-    if let Some(Err(exit)) = args.node.as_deref().map(|name| require_node(name, cluster)) {
+    if let Some(name) = args.node.as_deref()
+        && let Err(exit) = require_node(name, cluster)
+    {
         return exit;
     }
     let Some(credential) = &cluster.etcd else {
@@ -70,9 +72,8 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
     }
     let statuses: Vec<_> = members.iter().map(|(_, _, status)| status).collect();
     let node_requested = args.node.is_some() && !members.is_empty();
-    let Some((name, member, status)) =
-        (if node_requested { Some(0) } else { snapshot::select_source_member(&statuses) }).map(|index| &members[index])
-    else {
+    let source = if node_requested { Some(0) } else { snapshot::select_source_member(&statuses) };
+    let Some((name, member, status)) = source.map(|index| &members[index]) else {
         print_error(&format!("defib: no member of {} can give a snapshot", cluster.name));
         return CliExit::Unknown;
     };

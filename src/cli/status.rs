@@ -62,11 +62,12 @@ pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
         if redraws {
             exit = print_status(args, config, response, output::clear_screen);
         } else if shown.as_ref() != Some(&key) {
-            let print_time =
-                || print_line(&format!("--- {}", wall_clock::format_date_time(Clock::start().now().wall.0)));
-            exit = print_status(args, config, response, || {
-                (args.output == OutputFormat::Text).then(print_time).unwrap_or_default()
-            });
+            let print_time = || {
+                if args.output == OutputFormat::Text {
+                    print_line(&format!("--- {}", wall_clock::format_date_time(Clock::start().now().wall.0)));
+                }
+            };
+            exit = print_status(args, config, response, print_time);
         }
         shown = Some(key);
         std::thread::sleep(WATCH_INTERVAL);
@@ -83,7 +84,8 @@ fn change_key(response: &LiveStatus) -> Option<Vec<Value>> {
         let ClusterStateJson { cluster, headline, mode, root, run, harm, pauses, .. } = state;
         json!([cluster, headline.state, mode, root, findings, run, proposed, harm, pauses, route])
     };
-    Some(response.as_ref()?.as_ref().ok()?.iter().map(key_for).collect())
+    let Some(Ok(states)) = response else { return None };
+    Some(states.iter().map(key_for).collect())
 }
 
 /// Prints one response. Calls `before_output` after all reads and before the first line.
@@ -93,7 +95,8 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     before_output();
     let (live, daemon_error) = match response {
         Some(Ok(states)) => (Some(states), None),
-        failed => (None, failed.and_then(Result::err)),
+        Some(Err(error)) => (None, Some(error)),
+        None => (None, None),
     };
     if let Some(error @ (DaemonClientError::UntrustedPeer { .. } | DaemonClientError::VersionMismatch(_))) =
         &daemon_error
@@ -108,9 +111,10 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     };
     let history = JournalHistory::from_rows(rows.iter().rev());
     let holder = crate::journal::writer_pid(&config.journal_dir);
-    let unwatched = live.as_deref().map_or_else(Vec::new, |states| {
-        unwatched_cluster_lines(config, states.iter().map(|state| state.cluster.as_str()))
-    });
+    let unwatched = match &live {
+        Some(states) => unwatched_cluster_lines(config, states.iter().map(|state| state.cluster.as_str())),
+        None => Vec::new(),
+    };
     // The journal proves neither current health nor a current outage, so only live responses decide the exit code.
     let levels = live.iter().flatten().map(|state| state.headline.state);
     let exit = CliExit::from_levels(levels, !unwatched.is_empty(), args.strict);
@@ -218,11 +222,16 @@ fn render_clusters(
 /// `last: restart-kubelet on cp1 worked, 2026-02-17T00:11:55Z`.
 fn last_action_line(history: &JournalHistory) -> Option<String> {
     let (cluster, (row, body)) = history.last_action.as_ref()?;
-    let worked = history.cluster(cluster).runs.last().filter(|run| {
-        run.result.as_ref().is_some_and(|(end, run)| end.seq == row.seq && run.outcome() == Some(RunOutcome::Recovered))
-    });
-    let worked = worked.map(|run| format!("{} on {} worked", run.decision.1.playbook, run.decision.1.node));
-    let summary = worked.or_else(|| line::from_body(body).map(|line| format!("{} {}", line.label, line.text)))?;
+    let summary = if let Some(run) = history.cluster(cluster).runs.last()
+        && let Some((end, result)) = &run.result
+        && end.seq == row.seq
+        && result.outcome() == Some(RunOutcome::Recovered)
+    {
+        format!("{} on {} worked", run.decision.1.playbook, run.decision.1.node)
+    } else {
+        let line = line::from_body(body)?;
+        format!("{} {}", line.label, line.text)
+    };
     Some(format!("last: {summary}, {}", wall_clock::format_date_time(row.at_ms)))
 }
 

@@ -132,7 +132,9 @@ fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
         let to_message =
             |error: CaError| format!("no certificate for {}: {}", profile.name, format_error_chain(&error));
         let ca = CertificateAuthority::load(certificate, key, now).map_err(to_message)?;
-        if let Some(name) = ca.name().filter(|name| profile.is_likely_wrong_ca(name)) {
+        if let Some(name) = ca.name()
+            && profile.is_likely_wrong_ca(&name)
+        {
             let service = profile.name;
             print_error(&format!(
                 "defib: the CA for {service} has the name {name:?}. If it belongs to another part of the cluster, {service} \

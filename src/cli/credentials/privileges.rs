@@ -17,18 +17,18 @@ pub(in crate::cli) async fn missing_privileges(clients: &FleetClients, observati
 }
 
 async fn missing_for_cluster(cluster: &ClusterClients, observations: &[Observation]) -> Vec<String> {
-    let Some((config, driver)) = cluster.config.hypervisor.as_ref().zip(cluster.hypervisor.as_ref()) else {
-        return Vec::new();
-    };
+    let Some(config) = cluster.config.hypervisor.as_ref() else { return Vec::new() };
+    let Some(driver) = cluster.hypervisor.as_ref() else { return Vec::new() };
     let hypervisor_observations = || {
         let in_cluster =
             observations.iter().filter(|observation| observation.target.cluster() == Some(&cluster.config.name));
         in_cluster.filter(|observation| observation.path == ProbePath::Hypervisor)
     };
     // If the hypervisor does not answer, or refuses a token, a finding reports it.
-    if !hypervisor_observations().any(|observation| {
+    let is_reachable = hypervisor_observations().any(|observation| {
         matches!(observation.outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::LocalError(_)))
-    }) {
+    });
+    if !is_reachable {
         return Vec::new();
     }
     let vm_id = |observation: &Observation| match &observation.outcome {

@@ -19,7 +19,9 @@ pub(super) fn main(config: &Config) -> CliExit {
         return CliExit::UsageError;
     }
     for (index, hypervisor) in config.hypervisors.iter().enumerate() {
-        (index > 0).then(|| print_line(""));
+        if index > 0 {
+            print_line("");
+        }
         let clusters = config.clusters.iter();
         let clusters = clusters.filter(|cluster| cluster.hypervisor.as_ref() == Some(hypervisor));
         let nodes: Vec<&NodeConfig> = clusters.flat_map(|cluster| &cluster.nodes).collect();
@@ -37,7 +39,7 @@ fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &
     ];
     lines.extend(token_commands(&proxmox.read_token));
     lines.extend(acl_commands(&proxmox.read_token, WATCH_ROLE, "/"));
-    if let Some(act) = &proxmox.write_token {
+    if let Some(write_token) = &proxmox.write_token {
         lines.push(String::new());
         lines.push(
             "# defib starts, resumes and resets the VMs of your nodes with this token, and raises their CPU share."
@@ -45,13 +47,18 @@ fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &
         );
         lines.push(role_command(ACT_ROLE));
         // Both may be the same token, or belong to the same user.
-        lines.extend(token_commands(act).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
+        lines.extend(token_commands(write_token).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
         if nodes.iter().any(|node| node.vm_id.is_none()) {
             lines
                 .push("# Replace each ID_OF_… by the id of that node's VM: `qm list` on its host shows it.".to_owned());
         }
-        let vm_id = |node: &&NodeConfig| node.vm_id.map_or_else(|| format!("ID_OF_{}", node.name), |vm| vm.to_string());
-        lines.extend(nodes.iter().flat_map(|node| acl_commands(act, ACT_ROLE, &format!("/vms/{}", vm_id(node)))));
+        for node in nodes {
+            let vm_id = match node.vm_id {
+                Some(id) => id.to_string(),
+                None => format!("ID_OF_{}", node.name),
+            };
+            lines.extend(acl_commands(write_token, ACT_ROLE, &format!("/vms/{vm_id}")));
+        }
     }
     lines.push(String::new());
     lines.extend(trust_instructions(&proxmox.trust));
@@ -65,16 +72,24 @@ fn role_command(ProxmoxRole { name, privileges }: ProxmoxRole) -> String {
 /// Returns the commands that create a user and its token. Proxmox shows the secret once.
 fn token_commands(ProxmoxTokenConfig { id, secret_file }: &ProxmoxTokenConfig) -> Vec<String> {
     let (user, name) = id.split_once('!').unwrap_or((id, ""));
-    let add = (user != ROOT_USER).then(|| format!("pveum user add '{user}'"));
-    let secret = format!("# This prints the secret once. Write it into {} on defib's host:", secret_file.display());
-    add.into_iter().chain([secret, format!("pveum user token add '{user}' {name} --privsep 1")]).collect()
+    let mut lines = Vec::new();
+    if user != ROOT_USER {
+        lines.push(format!("pveum user add '{user}'"));
+    }
+    lines.push(format!("# This prints the secret once. Write it into {} on defib's host:", secret_file.display()));
+    lines.push(format!("pveum user token add '{user}' {name} --privsep 1"));
+    lines
 }
 
 /// Returns the commands that grant `role` to a token and its user.
 fn acl_commands(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: ProxmoxRole, path: &str) -> Vec<String> {
     let user = id.split('!').next().unwrap_or(id);
-    let user = (user != ROOT_USER).then(|| format!("pveum acl modify {path} --roles {} --users '{user}'", role.name));
-    user.into_iter().chain([format!("pveum acl modify {path} --roles {} --tokens '{id}'", role.name)]).collect()
+    let mut lines = Vec::new();
+    if user != ROOT_USER {
+        lines.push(format!("pveum acl modify {path} --roles {} --users '{user}'", role.name));
+    }
+    lines.push(format!("pveum acl modify {path} --roles {} --tokens '{id}'", role.name));
+    lines
 }
 
 /// Returns instructions for obtaining the hosts' certificates.

@@ -60,9 +60,9 @@ pub(super) fn from_default_kubeconfigs(cluster: &str) -> Option<SelectedKubeCont
 /// The context of `cluster`, or else the current context. Of several, a direct one is preferred, then the current one.
 pub(super) fn read_context(file: &Path, cluster: &str) -> Result<SelectedKubeContext, YamlErrors> {
     let source = yaml::read_text(file, kubeconfig::MAX_BYTES)?;
-    let walk = YamlReader::new(file, &source);
+    let reader = YamlReader::new(file, &source);
     let cluster = sanitize_cluster_name(cluster);
-    let selected = yaml::parse(&walk).and_then(|root| {
+    let selected = yaml::parse(&reader).and_then(|root| {
         let rank = |candidate: &&str| {
             // The problems of a context that is not chosen are not reported.
             let context = kubeconfig::resolve_context(&YamlReader::new(file, ""), &root, Some(candidate));
@@ -74,14 +74,14 @@ pub(super) fn read_context(file: &Path, cluster: &str) -> Result<SelectedKubeCon
                 || context_cluster.is_some_and(|context_cluster| sanitize_cluster_name(context_cluster) == cluster)
         };
         let chosen = kubeconfig::list_contexts(&root).filter(matches).map(|(context, _)| context).min_by_key(rank);
-        let context = kubeconfig::resolve_context(&walk, &root, chosen)?;
+        let context = kubeconfig::resolve_context(&reader, &root, chosen)?;
         Some(SelectedKubeContext {
             name: context.name.to_owned(),
             name_matches: chosen.is_some(),
             server: server_endpoint(&context),
         })
     });
-    walk.finish(selected)
+    reader.finish(selected)
 }
 
 fn server_endpoint(context: &kubeconfig::KubeconfigContext<'_>) -> Result<Option<TalosEndpoint>, ProxiedServerError> {

@@ -97,8 +97,8 @@ impl ConfigDraft {
             return format!("    vip: \"{address}\"   # {reason}");
         }
         let server = self.api.as_ref().and_then(|api| api.server.as_ref());
-        match server.map(|server| (server, server.address())) {
-            Some((server, None)) => {
+        match server {
+            Some(server) if server.address().is_none() => {
                 format!(
                     "    # vip: 192.0.2.100:{}   # the address behind {}, where the kubeconfig leads",
                     server.port, server.host
@@ -111,16 +111,20 @@ impl ConfigDraft {
     /// Ports that differ from the defaults.
     fn ports_line(&self) -> Option<String> {
         let server = self.api.as_ref().and_then(|api| api.server.as_ref());
-        let node_server = server.filter(|server| server.address().is_some_and(|address| self.is_node(address)));
-        let overrides = [
-            node_server
-                .filter(|server| server.port != DEFAULT_API_PORT)
-                .map(|server| format!("apiserver: {}", server.port)),
-            (self.control_plane.talos_port != machine::TALOS_API_PORT)
-                .then(|| format!("talos: {}", self.control_plane.talos_port)),
-        ];
-        let overrides: Vec<String> = overrides.into_iter().flatten().collect();
-        (!overrides.is_empty()).then(|| format!("    ports: {{ {} }}", overrides.join(", ")))
+        let mut overrides = Vec::new();
+        if let Some(server) = server
+            && server.address().is_some_and(|address| self.is_node(address))
+            && server.port != DEFAULT_API_PORT
+        {
+            overrides.push(format!("apiserver: {}", server.port));
+        }
+        if self.control_plane.talos_port != machine::TALOS_API_PORT {
+            overrides.push(format!("talos: {}", self.control_plane.talos_port));
+        }
+        if overrides.is_empty() {
+            return None;
+        }
+        Some(format!("    ports: {{ {} }}", overrides.join(", ")))
     }
 }
 

@@ -32,19 +32,17 @@ pub(super) async fn detect_vip(
     let server_ips = match server {
         Some(server) => match server.address() {
             Some(address) => vec![address],
-            None => resolve_endpoints(std::slice::from_ref(&server.host), offline, deadline)
-                .await
-                .0
-                .iter()
-                .map(SocketAddr::ip)
-                .collect(),
+            None => {
+                let (resolved, _) = resolve_endpoints(std::slice::from_ref(&server.host), offline, deadline).await;
+                resolved.iter().map(SocketAddr::ip).collect()
+            }
         },
         None => Vec::new(),
     };
     // A loopback server for remote nodes is a tunnel. Its port says nothing about the VIP's port either.
     let is_tunnel =
         server_ips.iter().any(IpAddr::is_loopback) && !plane.nodes.iter().any(|node| node.address.is_loopback());
-    let server = server.filter(|_| !is_tunnel);
+    let server = if is_tunnel { None } else { server };
     if let (Some(server), [address]) = (server, server_ips.as_slice())
         && plane.nodes.iter().all(|node| node.address != *address)
         && !plane.omitted.contains(&address.to_string())
@@ -53,6 +51,7 @@ pub(super) async fn detect_vip(
         let reason = format!("where the kubeconfig leads{caveat}");
         return Some(DetectedVip { address: SocketAddr::new(*address, server.port), reason });
     }
+    // If no endpoint responded, the nodes cannot be asked for their addresses.
     plane.reported_by?;
     let (node, address) = sole_extra_address(&fetch_node_addresses(plane, talos).await?)?;
     let reason = format!("only {} has this second address; remove it if it does not move", node.escape_debug());
@@ -78,16 +77,18 @@ async fn fetch_node_addresses(
                 .await
                 .ok()?
                 .ok()?;
-            let parse_ip = |bytes: &[u8]| {
-                <[u8; 4]>::try_from(bytes)
-                    .map(IpAddr::from)
-                    .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-                    .ok()
-            };
             Some((node, resource.addresses.iter().filter_map(|entry| parse_ip(&entry.ip)).collect::<Vec<_>>()))
         });
     }
     queries.join_all().await.into_iter().collect()
+}
+
+/// Converts 4 or 16 bytes to an address.
+fn parse_ip(bytes: &[u8]) -> Option<IpAddr> {
+    if let Ok(octets) = <[u8; 4]>::try_from(bytes) {
+        return Some(IpAddr::from(octets));
+    }
+    <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from)
 }
 
 /// Returns the only additional address that any node has in its own /24. A VIP is announced with ARP, so it is in the
@@ -102,7 +103,10 @@ fn sole_extra_address(nodes: &[(DiscoveredNode, Vec<IpAddr>)]) -> Option<(String
     let pairs = nodes.iter().flat_map(|(node, addresses)| addresses.iter().map(move |address| (node, *address)));
     let mut candidates = pairs.filter(|(node, address)| same_subnet(node.address, *address));
     let (node, address) = candidates.next()?;
-    candidates.next().is_none().then(|| (node.name.clone(), address))
+    if candidates.next().is_some() {
+        return None;
+    }
+    Some((node.name.clone(), address))
 }
 
 #[cfg(test)]

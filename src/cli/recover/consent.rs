@@ -100,24 +100,36 @@ impl OperatorConsent {
     /// Returns whether a covered plan has only time-based blockers that clear before the consent expires.
     pub(super) fn should_await(&self, plan: &OfferedPlanJson, state: &ClusterStateJson) -> bool {
         let time_left = CONSENT_TTL.saturating_sub(self.printed_at.elapsed(state));
-        let clears_in_time = |until: &UnblockConditionJson| matches!(until, UnblockConditionJson::Time { in_ms } if Duration::from_millis(*in_ms) < time_left);
+        let clears_in_time = |until: &UnblockConditionJson| match until {
+            UnblockConditionJson::Time { in_ms } => Duration::from_millis(*in_ms) < time_left,
+            _ => false,
+        };
         self.covers(plan) && plan.blockers.iter().all(|blocker| clears_in_time(&blocker.until))
     }
 
     /// Returns `None` while the consent is still valid.
     pub(super) fn revocation(&self, state: &ClusterStateJson) -> Option<ConsentRevocation> {
-        let pause = state.pauses.iter().find(|pause| !self.pauses.contains(pause));
+        if let Some(harm) = &state.harm {
+            return Some(ConsentRevocation::Regression(harm.text.clone()));
+        }
+        if let Some(pause) = state.pauses.iter().find(|pause| !self.pauses.contains(pause)) {
+            return Some(ConsentRevocation::Paused(pause.requested_by.clone(), pause.reason.clone()));
+        }
+        if state.process != self.process {
+            return Some(ConsentRevocation::Restarted);
+        }
         let is_new = |root: &&FindingKeyJson| {
             let unexplained =
                 state.findings.iter().any(|finding| finding.key == **root && finding.explained_by.is_empty());
             unexplained && !self.findings.contains(root) && !self.root_causes.contains(&root.finding)
         };
-        let cause = state.incidents.iter().map(|incident| &incident.root).find(is_new);
-        (state.harm.as_ref().map(|harm| ConsentRevocation::Regression(harm.text.clone())))
-            .or_else(|| pause.map(|pause| ConsentRevocation::Paused(pause.requested_by.clone(), pause.reason.clone())))
-            .or_else(|| (state.process != self.process).then_some(ConsentRevocation::Restarted))
-            .or_else(|| cause.cloned().map(ConsentRevocation::NewCause))
-            .or_else(|| (self.printed_at.elapsed(state) > CONSENT_TTL).then_some(ConsentRevocation::Expired))
+        if let Some(cause) = state.incidents.iter().map(|incident| &incident.root).find(is_new) {
+            return Some(ConsentRevocation::NewCause(cause.clone()));
+        }
+        if self.printed_at.elapsed(state) > CONSENT_TTL {
+            return Some(ConsentRevocation::Expired);
+        }
+        None
     }
 }
 
@@ -144,11 +156,10 @@ pub(super) fn follow_up_plans(
 ) -> Vec<OfferedPlanJson> {
     let is_routine = |plan: &OfferedPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
     let continues = args.is_multi_step() && args.confirm.is_none() && is_routine(first);
-    plans
-        .iter()
-        .filter(|plan| continues && plan.would_run && is_routine(plan) && !is_same_plan(plan, first))
-        .cloned()
-        .collect()
+    if !continues {
+        return Vec::new();
+    }
+    plans.iter().filter(|plan| plan.would_run && is_routine(plan) && !is_same_plan(plan, first)).cloned().collect()
 }
 
 /// Renders the follow-up plans and the terms of the consent.
@@ -156,12 +167,14 @@ pub(super) fn render_follow_ups(follow_ups: &[OfferedPlanJson]) -> Vec<String> {
     let mut lines = Vec::new();
     for plan in follow_ups {
         lines.push(format!("THEN  {} on {}: {}", plan.playbook, plan.node, plan.steps.join(", ")));
-        lines.extend(plan.unproven.then(|| plan::UNPROVEN_WARNING.to_owned()));
+        if plan.unproven {
+            lines.push(plan::UNPROVEN_WARNING.to_owned());
+        }
     }
-    lines.extend((!follow_ups.is_empty()).then(|| {
+    if !follow_ups.is_empty() {
         let minutes = CONSENT_TTL.as_secs() / 60;
-        format!("One at a time, each only if it is still needed and passes all checks again. A harm, a pause or a new cause ends it. Your yes lasts {minutes} minutes.")
-    }));
+        lines.push(format!("One at a time, each only if it is still needed and passes all checks again. A harm, a pause or a new cause ends it. Your yes lasts {minutes} minutes."));
+    }
     lines
 }
 
@@ -169,7 +182,9 @@ impl RecoverSession<'_> {
     /// Obtains consent to `plan` and its follow-up plans, or returns why it was not given.
     pub(super) async fn confirm(&self, plan: &OfferedPlanJson, follow_ups: usize) -> Result<(), String> {
         let args = self.args;
-        if let Some(node) = args.confirm.as_ref().filter(|node| **node != plan.node) {
+        if let Some(node) = &args.confirm
+            && *node != plan.node
+        {
             return Err(format!("the plan is for {}, and --confirm names {node}", plan.node));
         }
         let erases = plan.class == ActionClass::Erasing.name();

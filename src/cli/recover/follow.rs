@@ -57,13 +57,13 @@ impl RecoverSession<'_> {
                     return (outcome, matches!(&record.body, RecordBody::Run(run) if helped(run.outcome())));
                 }
             }
-            match state.run.filter(|active| active.run == run) {
-                Some(active) if active.phase != phase => {
-                    self.print_text(&format!("… {run} {} on {}: {}", active.playbook, active.node, active.phase));
-                    phase = active.phase;
-                }
-                Some(_) => {}
-                None => return (self.withdrawn_outcome(run).await, false),
+            let active = match state.run {
+                Some(active) if active.run == run => active,
+                _ => return (self.withdrawn_outcome(run).await, false),
+            };
+            if active.phase != phase {
+                self.print_text(&format!("… {run} {} on {}: {}", active.playbook, active.node, active.phase));
+                phase = active.phase;
             }
             if started.elapsed() > RUN_TIMEOUT {
                 let text = format!("{run} has not ended within {} minutes", RUN_TIMEOUT.as_secs() / 60);

@@ -34,7 +34,10 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
         lines.push(format!("  ! DEFIB HAS STOPPED ACTING here. After {run} ({playbook} on {node}): {}", harm.text));
     }
     for pause in &state.pauses {
-        let until = pause.until_ms.map_or_else(|| "its file is gone".to_owned(), wall_clock::format_date_time);
+        let until = match pause.until_ms {
+            Some(until_ms) => wall_clock::format_date_time(until_ms),
+            None => "its file is gone".to_owned(),
+        };
         let hint = if pause.kind == "command" { ". `defib resume` ends it" } else { "" };
         lines.push(format!("  PAUSED  by {} until {until}: {}{hint}", pause.requested_by, pause.reason));
     }
@@ -70,10 +73,10 @@ pub(crate) const UNPROVEN_WARNING: &str =
 
 /// Renders a plan with every check.
 pub(crate) fn render_plan(plan: &OfferedPlanJson) -> Vec<String> {
-    let trigger = plan.trigger.as_ref().map_or_else(
-        || "no open finding calls for it".to_owned(),
-        |finding| format!("called for by {}", finding_label(finding)),
-    );
+    let trigger = match &plan.trigger {
+        Some(finding) => format!("called for by {}", finding_label(finding)),
+        None => "no open finding calls for it".to_owned(),
+    };
     let label = if plan.would_run { "PLAN" } else { "BLOCKED" };
     let mut lines = vec![format!("{label}  {} on {}, {trigger} ({})", plan.playbook, plan.node, plan.class)];
     if plan.unproven {
@@ -149,9 +152,14 @@ pub(crate) fn render_blocked(plans: &[OfferedPlanJson]) -> Vec<String> {
     relevant.sort_by_key(|plan| blocker_counts(&plan.blockers));
     let blocked_plans =
         relevant.iter().map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
-    let lines = lines_by_blocker(blocked_plans).into_iter().map(|text| format!("  {text}"));
-    let heading = (!relevant.is_empty()).then(|| "BLOCKED (--playbook NAME shows every check)".to_owned());
-    heading.into_iter().chain(lines).collect()
+    let mut lines = Vec::new();
+    if !relevant.is_empty() {
+        lines.push("BLOCKED (--playbook NAME shows every check)".to_owned());
+    }
+    for text in lines_by_blocker(blocked_plans) {
+        lines.push(format!("  {text}"));
+    }
+    lines
 }
 
 /// Returns whether the plan would change something here if it were not blocked.
@@ -205,9 +213,8 @@ pub(super) fn no_plan_outcome(state: &ClusterStateJson, plans: &[OfferedPlanJson
 /// Describes the plan that is closest to running, its blocker, and the option that overrides the blocker.
 fn blocked_message(plans: &[OfferedPlanJson]) -> String {
     let nearest = plans.iter().min_by_key(|plan| (!is_relevant(plan), blocker_counts(&plan.blockers)));
-    let Some((plan, blocking)) = nearest.map(|plan| (plan, distinct_blockers(&plan.blockers))) else {
-        return "nothing was done".to_owned();
-    };
+    let Some(plan) = nearest else { return "nothing was done".to_owned() };
+    let blocking = distinct_blockers(&plan.blockers);
     let reason = blocking.first().map_or("", |blocker| blocker.text.as_str());
     let blocked_only_by = |check: &str| {
         blocking.iter().all(|blocker| blocker.check == check && blocker.unblocked_by == UnblockCategory::Time)
@@ -225,9 +232,10 @@ pub(super) fn progress_message(plans: &[OfferedPlanJson], evaluated: bool) -> St
     let next = plans
         .iter()
         .find(|plan| plan.blockers.iter().all(|blocker| super::is_worth_waiting_for(blocker.unblocked_by, false)));
-    next.or(plans.first())
-        .filter(|_| evaluated)
-        .map_or_else(|| "asking every node, over every path".to_owned(), waiting_message)
+    match next.or(plans.first()) {
+        Some(plan) if evaluated => waiting_message(plan),
+        _ => "asking every node, over every path".to_owned(),
+    }
 }
 
 pub(super) fn waiting_message(plan: &OfferedPlanJson) -> String {

@@ -158,26 +158,27 @@ impl RecoverSession<'_> {
         mut consent: OperatorConsent,
         progress: &mut RecoverProgress,
     ) -> Result<RecoverStep, DaemonClientError> {
-        let mut idle_since = None;
+        let mut idle_since: Option<DualTimestamp> = None;
         let mut last_message = String::new();
         loop {
             let options = self.fetch_options().await?;
             let state = &options.state;
             if let Some(revocation) = consent.revocation(state) {
-                return Ok(RecoverStep::Finish(progress.stop_outcome(
-                    CliExit::Blocked,
-                    "held",
-                    &revocation.to_string(),
-                )));
+                let reason = revocation.to_string();
+                return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
             }
             let next = options.plans.iter().find(|plan| plan.would_run && consent.covers(plan));
-            if let Some(plan) = next.filter(|_| state.run.is_none() && progress.plan_changes < MAX_PLAN_CHANGES) {
+            if let Some(plan) = next
+                && state.run.is_none()
+                && progress.plan_changes < MAX_PLAN_CHANGES
+            {
                 progress.plan = Some(plan.clone());
                 match self.request_run(plan, state, progress).await? {
                     RunRequestResult::Finished(outcome, false) => return Ok(RecoverStep::Finish(outcome)),
                     RunRequestResult::Finished(outcome, true) => {
                         consent.consume(plan);
-                        (progress.last_outcome, idle_since) = (Some(outcome), None);
+                        progress.last_outcome = Some(outcome);
+                        idle_since = None;
                     }
                     RunRequestResult::PlanChanged(_) | RunRequestResult::Blocked(..) => progress.plan_changes += 1,
                 }
@@ -196,19 +197,23 @@ impl RecoverSession<'_> {
                 self.print_text("");
                 return Ok(RecoverStep::Prompt(Box::new(options), false));
             }
-            idle_since = idle_since.filter(|_| !busy).or_else(|| Some(DualTimestamp::from_state(state)));
-            if !busy && idle_since.is_some_and(|since| since.elapsed(state) >= self.args.wait.unwrap_or(SETTLE_TIMEOUT))
-            {
-                let reason = uncovered.map_or_else(
-                    || "no other playbook can run now".to_owned(),
-                    |plan| format!("{} on {} was not in the plan, and needs a new yes", plan.playbook, plan.node),
-                );
+            if busy || idle_since.is_none() {
+                idle_since = Some(DualTimestamp::from_state(state));
+            }
+            let settle_timeout = self.args.wait.unwrap_or(SETTLE_TIMEOUT);
+            if !busy && idle_since.is_some_and(|since| since.elapsed(state) >= settle_timeout) {
+                let reason = match uncovered {
+                    Some(plan) => {
+                        format!("{} on {} was not in the plan, and needs a new yes", plan.playbook, plan.node)
+                    }
+                    None => "no other playbook can run now".to_owned(),
+                };
                 return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
             }
-            let text = awaited.map_or_else(
-                || "waiting for the cluster to get well; Ctrl-C ends this".to_owned(),
-                plan::waiting_message,
-            );
+            let text = match awaited {
+                Some(awaited) => plan::waiting_message(awaited),
+                None => "waiting for the cluster to get well; Ctrl-C ends this".to_owned(),
+            };
             self.print_progress(&mut last_message, text);
             tokio::time::sleep(POLL_INTERVAL).await;
         }

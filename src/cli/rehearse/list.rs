@@ -39,15 +39,10 @@ impl UserImpact {
         let (transitions, ended) = rehearsal::simulate_baseline(story, 1);
         let outages: Vec<Duration> = outage_durations(&transitions, ended).collect();
         let total: Duration = outages.iter().sum();
+        let rejects_requests =
+            story.events.iter().flat_map(|cue| &cue.faults).any(|fault| REJECTING_FAULTS.contains(&fault.kind));
         match outages.iter().max() {
-            None if story
-                .events
-                .iter()
-                .flat_map(|cue| &cue.faults)
-                .any(|fault| REJECTING_FAULTS.contains(&fault.kind)) =>
-            {
-                UserImpact::Refused
-            }
+            None if rejects_requests => UserImpact::Refused,
             None => UserImpact::Unnoticed,
             Some(longest) if outages.len() >= MIN_FLAPPING_OUTAGES && *longest < total / 2 => UserImpact::Flapping,
             Some(longest) if *longest >= MIN_NOTICEABLE_OUTAGE => UserImpact::Down,
@@ -78,15 +73,17 @@ pub(super) fn main(output: OutputFormat) -> CliExit {
     print_line(crate::api::SIMULATION_NOTICE);
     // A program that reads the list gets one line for each story.
     if !std::io::stdout().is_terminal() {
-        stories.iter().for_each(|(impact, story)| {
-            print_line(&format!("{:<23} {}: {}", story.name, impact.description(), describe_story(story)))
-        });
+        for (impact, story) in &stories {
+            print_line(&format!("{:<23} {}: {}", story.name, impact.description(), describe_story(story)));
+        }
         return CliExit::Success;
     }
     print_line("Sorted by what people notice without defib. A single fault hits cp1, which holds");
     print_line("the VIP and leads etcd. To play one: defib rehearse NAME");
     for group in stories.chunk_by(|(previous, _), (next, _)| previous == next) {
-        group.iter().take(1).for_each(|(impact, _)| print_styled(&format!("\nPEOPLE SEE: {}", impact.description())));
+        if let Some((impact, _)) = group.first() {
+            print_styled(&format!("\nPEOPLE SEE: {}", impact.description()));
+        }
         for (_, story) in group {
             wrap(&format!("  {:<23} {}", story.name, describe_story(story)), 26, COLUMNS)
                 .iter()

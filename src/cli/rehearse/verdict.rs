@@ -160,12 +160,13 @@ impl RehearsalVerdict {
             api_failed: !downtime.is_zero(),
             restored_ms: restored.map(to_millis),
             baseline_restored_ms: baseline_restored.map(to_millis),
-            ratio: restored
-                .zip(baseline_restored)
-                .and_then(|(with_defib, baseline)| recovery_ratio(with_defib, baseline)),
+            ratio: match (restored, baseline_restored) {
+                (Some(with_defib), Some(baseline)) => recovery_ratio(with_defib, baseline),
+                _ => None,
+            },
             downtime_ms: to_millis(downtime),
             baseline_downtime_ms: to_millis(baseline_downtime),
-            counted_from: story.events.get(story.recovery_from).map_or_else(String::new, |cue| cue.text.clone()),
+            counted_from: story.events.get(story.recovery_from).map(|cue| cue.text.clone()).unwrap_or_default(),
             counted_from_fault_end: story.events.get(story.recovery_from).is_some_and(|cue| !cue.injects),
             final_state: played.headline.clone(),
             prevention: played.prevention.clone(),
@@ -192,7 +193,9 @@ impl RehearsalVerdict {
                 let name = &finding.finding;
                 self.found_ms.get_or_insert(after_ms);
                 let nodes = self.nodes.entry(name.clone()).or_default();
-                nodes.extend(Some(&finding.scope).filter(|scope| *scope != "cluster").cloned());
+                if finding.scope != "cluster" {
+                    nodes.insert(finding.scope.clone());
+                }
                 self.missed_findings.retain(|expected| expected != name);
                 let class = defib_engine::diagnosis::find_rule(name).map(|rule| rule.class);
                 if class.is_some_and(|class| class.is_failure()) {
@@ -220,7 +223,9 @@ impl RehearsalVerdict {
             }
             RecordBody::Decision(decision) => {
                 let playbook = format!("{} on {}", decision.playbook, decision.node);
-                self.unproven.extend(decision.unproven.then(|| playbook.clone()));
+                if decision.unproven {
+                    self.unproven.insert(playbook.clone());
+                }
                 self.playbooks.insert(decision.run.clone(), playbook);
             }
             RecordBody::Announced(_) => self.announced = true,
@@ -258,9 +263,10 @@ impl RehearsalVerdict {
             format!("ran {playbook}{unproven}. It ended at {}: {outcome}", format_seconds(*after_ms))
         };
         rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
-        rows.extend(self.first_fallback_ms.map(|after| {
-            ("defib", format!("named a node whose API worked while the VIP failed, first at {}", format_seconds(after)))
-        }));
+        if let Some(after_ms) = self.first_fallback_ms {
+            let after = format_seconds(after_ms);
+            rows.push(("defib", format!("named a node whose API worked while the VIP failed, first at {after}")));
+        }
         if self.actions.is_empty() && self.first_fallback_ms.is_none() {
             let reason = match (self.mode.as_str(), self.api_failed, self.restored_ms) {
                 ("observe", ..) => "nothing, in mode observe",
@@ -277,17 +283,23 @@ impl RehearsalVerdict {
                 rows.push(("defib now", now.activity.clone()));
             }
         }
-        let prevention = self.prevention.as_ref().map(|step| format!("Against the cause: {step}"));
         // Preventing a recurrence matters more than a remaining risk.
-        let remaining = self
-            .final_state
-            .as_ref()
-            .filter(|now| prevention.is_none() || now.state.urgency() > HealthLevel::Risk.urgency());
-        let next = remaining.and_then(|now| now.next_steps.first().cloned());
-        rows.extend(next.into_iter().chain(prevention).map(|step| ("you", with_invocation(&step, command_prefix))));
-        let rows = rows.iter().flat_map(|(label, text)| wrap(&format!("  {label:<12}{text}"), 14, COLUMNS));
-        let closing = wrap(&format!("MODEL  {}", self.summary()), 7, COLUMNS);
-        [String::new()].into_iter().chain(rows).chain([String::new()]).chain(closing).collect()
+        if let Some(now) = &self.final_state
+            && (self.prevention.is_none() || now.state.urgency() > HealthLevel::Risk.urgency())
+            && let Some(step) = now.next_steps.first()
+        {
+            rows.push(("you", with_invocation(step, command_prefix)));
+        }
+        if let Some(step) = &self.prevention {
+            rows.push(("you", with_invocation(&format!("Against the cause: {step}"), command_prefix)));
+        }
+        let mut lines = vec![String::new()];
+        for (label, text) in &rows {
+            lines.extend(wrap(&format!("  {label:<12}{text}"), 14, COLUMNS));
+        }
+        lines.push(String::new());
+        lines.extend(wrap(&format!("MODEL  {}", self.summary()), 7, COLUMNS));
+        lines
     }
 
     /// Returns the expected cause if it was a root; otherwise the first root, or the root that underlies it.
@@ -317,7 +329,10 @@ impl RehearsalVerdict {
                 (None, true) => "none was named: defib saw nothing wrong".to_owned(),
             };
         };
-        let nodes: Vec<&str> = self.nodes.get(finding).into_iter().flatten().map(String::as_str).collect();
+        let nodes: Vec<&str> = match self.nodes.get(finding) {
+            Some(nodes) => nodes.iter().map(String::as_str).collect(),
+            None => Vec::new(),
+        };
         finding_title(finding, &nodes)
     }
 
@@ -419,7 +434,10 @@ fn recovery_and_downtime(
     counted_at: Duration,
 ) -> (Option<Duration>, Duration) {
     let downtime = outage_durations(transitions, ended).sum();
-    let recovery = transitions.last().filter(|(_, served)| *served).map(|(at, _)| at.saturating_sub(counted_at));
+    let recovery = match transitions.last() {
+        Some((at, true)) => Some(at.saturating_sub(counted_at)),
+        _ => None,
+    };
     (recovery, downtime)
 }
 
@@ -433,7 +451,7 @@ pub(super) fn outage_durations(transitions: &[(Duration, bool)], ended: Duration
 }
 
 fn recovery_ratio(with_defib: Duration, baseline: Duration) -> Option<f64> {
-    (!with_defib.is_zero()).then(|| baseline.as_secs_f64() / with_defib.as_secs_f64())
+    if with_defib.is_zero() { None } else { Some(baseline.as_secs_f64() / with_defib.as_secs_f64()) }
 }
 
 #[cfg(test)]

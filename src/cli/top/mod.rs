@@ -48,7 +48,9 @@ pub(super) struct TopArgs {
 }
 
 pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
-    if let Some(Err(exit)) = args.cluster.as_deref().map(|name| require_cluster(name, config)) {
+    if let Some(name) = args.cluster.as_deref()
+        && let Err(exit) = require_cluster(name, config)
+    {
         return exit;
     }
     let command_prefix = self_invocation(config);
@@ -116,8 +118,11 @@ async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdat
         let mut response = client.get::<Vec<ClusterStateJson>>("status").await.map(|states| (states, Vec::new()));
         if let Ok((states, records)) = &mut response {
             // A new process counts its records from the start.
-            if let Some(first) = states.first().filter(|first| first.process != process) {
-                (process, after) = (first.process.clone(), 0);
+            if let Some(first) = states.first()
+                && first.process != process
+            {
+                process.clone_from(&first.process);
+                after = 0;
             }
             *records = client.get::<Vec<EventRecordJson>>(&format!("history?after={after}")).await.unwrap_or_default();
             after = records.last().map_or(after, |last| last.revision);

@@ -79,7 +79,9 @@ pub(super) fn node_table(
         let widest = columns
             .iter_mut()
             .max_by_key(|column| (has_slack(column) && column.width > column.title.len(), column.width));
-        widest.into_iter().for_each(|column| column.width -= 1);
+        if let Some(column) = widest {
+            column.width -= 1;
+        }
     }
     if with_sparklines {
         let cell_width = (inner - total_width(&columns)) / PLOTTED_METRICS.len() - 1;
@@ -88,10 +90,10 @@ pub(super) fn node_table(
             columns.push(TopTableColumn::new(state, plotted.short_title, 0, cell));
         }
     }
-    for (title, formatter) in METRIC_COLUMNS
-        .into_iter()
-        .filter(|(_, formatter)| state.metrics.values().any(|metrics| formatter(metrics).is_some()))
-    {
+    for (title, formatter) in METRIC_COLUMNS {
+        if state.metrics.values().all(|metrics| formatter(metrics).is_none()) {
+            continue;
+        }
         let value = |node: &str| state.metrics.get(node).and_then(formatter).unwrap_or_else(|| "?".to_owned());
         let column = TopTableColumn::new(state, title, title.len() + 1, |node| line(value(node), PLAIN));
         if total_width(&columns) + column.width < inner {
@@ -119,8 +121,11 @@ fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
     };
     let lost =
         state.findings.iter().any(|finding| finding.key.finding == diagnosis::ETCD_QUORUM_LOST && !finding.flapping);
-    let quorum = lost.then(|| [line(" ── ", DIM), line("quorum ", BOLD), status_line("✗ lost")]);
-    concat_lines([line("VIP ", BOLD), status_line(&vip)].into_iter().chain(quorum.into_iter().flatten()))
+    let mut parts = vec![line("VIP ", BOLD), status_line(&vip)];
+    if lost {
+        parts.extend([line(" ── ", DIM), line("quorum ", BOLD), status_line("✗ lost")]);
+    }
+    concat_lines(parts)
 }
 
 /// Renders one [`PLOTTED_METRICS`] metric of one node: its sparkline, and its newest value on the bottom row.

@@ -41,7 +41,7 @@ pub(super) struct ViewSections {
 pub(super) struct ClusterRenderer<'a> {
     pub(super) watch: &'a TopState,
     pub(super) state: &'a ClusterStateJson,
-    /// The prefix for suggested `command_prefix` commands.
+    /// The prefix for suggested `defib` commands.
     pub(super) command_prefix: &'a str,
     pub(super) now: Instant,
     pub(super) width: usize,
@@ -76,16 +76,18 @@ impl ClusterRenderer<'_> {
         let (level, title, sentence) = self.state.headline.summary();
         let duration = self.watch.state_duration(self.state, self.now);
         let urgent = level.urgency() >= HealthLevel::Degraded.urgency() && self.width >= 72;
-        let digits = duration
-            .filter(|duration| urgent && *duration < MAX_LARGE_CLOCK)
-            .map(|duration| large_digits(&format_clock(duration), level_style(level)));
-        let digits = digits.unwrap_or_default();
+        let digits = match duration {
+            Some(duration) if urgent && duration < MAX_LARGE_CLOCK => {
+                large_digits(&format_clock(duration), level_style(level))
+            }
+            _ => Vec::new(),
+        };
         let width = self.width - digits.first().map_or(0, StyledLine::width);
         let first = concat_lines([
             line(" ", PLAIN),
             line(format!(" {} {} ", level.symbol(), title.to_uppercase()), BADGE.patch(level_style(level))),
             line(format!(" {}", self.state.cluster), BOLD),
-            line(duration.map_or_else(String::new, |duration| format!(" for {}", format_seconds(duration))), BOLD),
+            line(duration.map(|duration| format!(" for {}", format_seconds(duration))).unwrap_or_default(), BOLD),
         ]);
         let sentence =
             paragraph(&with_invocation(sentence, self.command_prefix), if urgent { BOLD } else { PLAIN }, width - 1);
@@ -103,18 +105,18 @@ impl ClusterRenderer<'_> {
             affected,
             cause,
             confidence,
-            recent_changes: changed,
-            other_problems: also,
-            next_steps: next,
+            recent_changes,
+            other_problems,
+            next_steps,
             owner,
             runbook,
             ..
         } = &self.state.headline;
         let mut lines = Vec::new();
         lines.extend(affected.iter().flat_map(|text| self.labeled_text("who", text)));
-        let confidence = confidence.as_ref().map_or_else(String::new, |confidence| format!("({confidence}) "));
+        let confidence = confidence.as_ref().map(|confidence| format!("({confidence}) ")).unwrap_or_default();
         lines.extend(cause.iter().flat_map(|text| self.labeled_text("why", &format!("{confidence}{text}"))));
-        for (index, step) in next.iter().enumerate() {
+        for (index, step) in next_steps.iter().enumerate() {
             let label = concat_lines([
                 line(if index == 0 { " you " } else { "     " }, DIM),
                 line(format!("{:>2}.", index + 1), BOLD),
@@ -125,12 +127,15 @@ impl ClusterRenderer<'_> {
                 paragraph(&with_invocation(step, self.command_prefix), PLAIN, self.width - LABEL_WIDTH),
             ));
         }
-        lines.extend(also.iter().flat_map(|text| self.labeled_text("also", text)));
-        lines.extend(changed.iter().flat_map(|text| self.labeled_text("changed", text)));
-        for (label, text) in
-            [("owner", owner), ("runbook", runbook)].into_iter().filter(|_| *state != HealthLevel::Healthy)
-        {
-            lines.extend(text.iter().flat_map(|text| self.labeled_text(label, text)));
+        lines.extend(other_problems.iter().flat_map(|text| self.labeled_text("also", text)));
+        lines.extend(recent_changes.iter().flat_map(|text| self.labeled_text("changed", text)));
+        if *state != HealthLevel::Healthy {
+            if let Some(text) = owner {
+                lines.extend(self.labeled_text("owner", text));
+            }
+            if let Some(text) = runbook {
+                lines.extend(self.labeled_text("runbook", text));
+            }
         }
         lines
     }

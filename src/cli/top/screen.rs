@@ -60,7 +60,7 @@ const HELP: [(&str, &str); 16] = [
 
 /// UI state: the selected view, cluster and scroll position.
 pub(super) struct TopScreen {
-    /// The prefix for suggested `command_prefix` commands.
+    /// The prefix for suggested `defib` commands.
     command_prefix: String,
     view: TopView,
     /// `None` follows the cluster in the worst state.
@@ -78,19 +78,25 @@ impl TopScreen {
             KeyAction::SwitchCluster(delta) => self.move_selection(delta, watch),
             KeyAction::Scroll(delta) if self.view == TopView::Clusters => self.move_selection(delta, watch),
             KeyAction::Scroll(delta) => self.scroll_offset = self.scroll_offset.saturating_add_signed(delta),
-            KeyAction::ShowView(view) => (self.view, self.scroll_offset) = (view, 0),
+            KeyAction::ShowView(view) => self.show_view(view),
             KeyAction::NextView => {
                 let next = VIEWS.iter().skip_while(|(view, ..)| *view != self.view).nth(1);
-                (self.view, self.scroll_offset) = (next.map_or(TopView::Overview, |(view, ..)| *view), 0);
+                self.show_view(next.map_or(TopView::Overview, |(view, ..)| *view));
             }
             KeyAction::Quit | KeyAction::Suspend | KeyAction::Redraw => {}
         }
     }
 
+    fn show_view(&mut self, view: TopView) {
+        self.view = view;
+        self.scroll_offset = 0;
+    }
+
     fn move_selection(&mut self, delta: isize, watch: &TopState) {
         let index = self.selected_index(watch).saturating_add_signed(delta).min(watch.states.len().saturating_sub(1));
         if let Some(state) = watch.states.get(index) {
-            (self.cluster, self.scroll_offset) = (Some(state.cluster.clone()), 0);
+            self.cluster = Some(state.cluster.clone());
+            self.scroll_offset = 0;
         }
     }
 
@@ -110,13 +116,18 @@ impl TopScreen {
         let state = watch.states.get(self.selected_index(watch));
         let stale_reason = watch.stale_reason(now);
         if width < MIN_SCREEN_SIZE.0 || height < MIN_SCREEN_SIZE.1 {
-            let stale = stale_reason.map(|_| line("STALE", BADGE.fg(Color::Red)));
-            let model = state.filter(|state| state.simulated).map(|_| line("MODEL", BADGE));
-            let states = watch
-                .states
-                .iter()
-                .map(|state| concat_lines([state_label(state), line(format!(" {}", state.cluster), BOLD)]));
-            return stale.into_iter().chain(model).chain(states).chain([line("too small; q quits", DIM)]).collect();
+            let mut lines = Vec::new();
+            if stale_reason.is_some() {
+                lines.push(line("STALE", BADGE.fg(Color::Red)));
+            }
+            if state.is_some_and(|state| state.simulated) {
+                lines.push(line("MODEL", BADGE));
+            }
+            for state in &watch.states {
+                lines.push(concat_lines([state_label(state), line(format!(" {}", state.cluster), BOLD)]));
+            }
+            lines.push(line("too small; q quits", DIM));
+            return lines;
         }
         let mut lines = vec![header_line(watch, state, now, width)];
         if let Some(reason) = &stale_reason {
@@ -200,14 +211,23 @@ impl TopScreen {
     }
 
     fn key_bar(&self, multi_cluster: bool, width: usize) -> StyledLine {
-        let key = |key: &str, name: &str, selected: bool| match selected {
-            true => line(format!(" {key} {name} "), BADGE),
-            false => concat_lines([line(format!(" {key}"), BOLD), line(format!(" {name} "), DIM)]),
+        let key = |key: &str, name: &str, selected: bool| {
+            if selected {
+                line(format!(" {key} {name} "), BADGE)
+            } else {
+                concat_lines([line(format!(" {key}"), BOLD), line(format!(" {name} "), DIM)])
+            }
         };
         let views = concat_lines(VIEWS.iter().map(|(view, sign, name)| key(sign, name, *view == self.view)));
-        let moves = [key("↑↓", "scroll", false)].into_iter().chain(multi_cluster.then(|| key("←→", "cluster", false)));
-        let moves = concat_lines(moves.filter(|_| width >= 80));
-        justify(views, concat_lines([moves, key("q", "quit", false)]), width)
+        let mut other_keys = Vec::new();
+        if width >= 80 {
+            other_keys.push(key("↑↓", "scroll", false));
+            if multi_cluster {
+                other_keys.push(key("←→", "cluster", false));
+            }
+        }
+        other_keys.push(key("q", "quit", false));
+        justify(views, concat_lines(other_keys), width)
     }
 }
 
@@ -219,22 +239,29 @@ fn state_label(state: &ClusterStateJson) -> StyledLine {
 
 /// Renders the header: the mode, a count of clusters per state, and whether the data is live.
 fn header_line(watch: &TopState, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> StyledLine {
-    let model = state.filter(|state| state.simulated).map(|_| " MODEL: nothing here is real ");
+    let simulated = state.is_some_and(|state| state.simulated);
+    let model_notice = if simulated { " MODEL: nothing here is real " } else { "" };
     let state = match (state, watch.stale_reason(now), watch.age(now)) {
         (Some(state), None, _) => state,
         (_, _, Some(age)) => {
-            let text = format!(" STALE: what follows is {age} old {}", model.unwrap_or_default());
+            let text = format!(" STALE: what follows is {age} old {model_notice}");
             return line(format!("{text:<width$}"), BADGE.fg(Color::Red));
         }
         _ => return line(" no data", BOLD),
     };
     let mut left = vec![line(" defib ", BOLD)];
-    left.extend(model.map(|text| line(text, BADGE.fg(Color::Magenta))));
+    if simulated {
+        left.push(line(model_notice, BADGE.fg(Color::Magenta)));
+    }
     left.push(line(format!(" mode {} ", state.mode), DIM));
-    for level in HealthLevel::ALL.into_iter().rev().filter(|_| watch.states.len() > 1) {
-        let count = watch.states.iter().filter(|state| state.headline.state == level).count();
-        let text = format!("{} {count} {}", level.symbol(), level.title().to_lowercase());
-        left.extend((count > 0).then(|| concat_lines([line(" ", PLAIN), status_line(&text), line(" ", PLAIN)])));
+    if watch.states.len() > 1 {
+        for level in HealthLevel::ALL.into_iter().rev() {
+            let count = watch.states.iter().filter(|state| state.headline.state == level).count();
+            let text = format!("{} {count} {}", level.symbol(), level.title().to_lowercase());
+            if count > 0 {
+                left.push(concat_lines([line(" ", PLAIN), status_line(&text), line(" ", PLAIN)]));
+            }
+        }
     }
     let live = [
         line(" ● ", level_style(HealthLevel::Healthy)),
@@ -258,9 +285,9 @@ fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
             .map(style_line)
             .collect();
     let limits = renderer.limit_gauges();
-    lines.extend(
-        (!limits.is_empty()).then(|| [StyledLine::default(), line("LIMITS IN USE", BOLD)]).into_iter().flatten(),
-    );
+    if !limits.is_empty() {
+        lines.extend([StyledLine::default(), line("LIMITS IN USE", BOLD)]);
+    }
     lines.extend(side_by_side(Vec::new(), 2, limits));
     lines.into_iter().map(|line| fit_width(line, renderer.width)).collect()
 }
@@ -284,8 +311,10 @@ fn clusters_view(watch: &TopState, selected: usize, now: Instant, width: usize) 
         let name = line(&state.cluster, if index == selected { BADGE } else { BOLD });
         let duration = line(watch.state_duration(state, now).map(format_seconds).unwrap_or_default(), BOLD);
         // The cause of a risk does not name the risk.
-        let cause = state.headline.cause.as_ref().filter(|_| state.headline.state != HealthLevel::Risk);
-        let cause = cause.unwrap_or(&state.headline.sentence);
+        let cause = match &state.headline.cause {
+            Some(cause) if state.headline.state != HealthLevel::Risk => cause,
+            _ => &state.headline.sentence,
+        };
         let cause = line(cause, if state.headline.state == HealthLevel::Healthy { DIM } else { PLAIN });
         row(if index == selected { " > " } else { "   " }, [name, state_label(state), duration, cause])
     };

@@ -78,16 +78,18 @@ impl TopState {
     pub(super) fn update(&mut self, mut states: Vec<ClusterStateJson>, records: &[EventRecordJson], now: Instant) {
         states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
         // Seconds without a response become a gap in the series.
-        let missed =
-            self.updated_at.filter(|_| self.stale_reason(now).is_some()).map(|at| now.duration_since(at).as_secs());
-        let missed = usize::try_from(missed.unwrap_or(0)).unwrap_or(usize::MAX).min(MAX_SAMPLES);
+        let missed = match self.updated_at {
+            Some(at) if self.stale_reason(now).is_some() => now.duration_since(at).as_secs(),
+            _ => 0,
+        };
+        let missed = usize::try_from(missed).unwrap_or(usize::MAX).min(MAX_SAMPLES);
         let mut previous = std::mem::take(&mut self.series);
         for (state, node) in states.iter().flat_map(|state| state.nodes.iter().map(move |node| (state, node))) {
             let key = (state.cluster.clone(), node.clone());
             let mut node_series = previous.remove(&key).unwrap_or_default();
             for (samples, metric) in node_series.iter_mut().zip(&PLOTTED_METRICS) {
                 let level = leading_level(&state.cell(metric.layer, node).to_string()).unwrap_or(HealthLevel::Unknown);
-                let ms = state.metrics.get(node).and_then(metric.read_ms).filter(|_| !is_loop_stalled(state));
+                let ms = if is_loop_stalled(state) { None } else { state.metrics.get(node).and_then(metric.read_ms) };
                 samples.extend(std::iter::repeat_n(MetricSample { ms: None, level: HealthLevel::Unknown }, missed));
                 samples.push_back(MetricSample { ms, level });
                 samples.drain(..samples.len().saturating_sub(MAX_SAMPLES));
@@ -95,13 +97,17 @@ impl TopState {
             self.series.insert(key, node_series);
         }
         // Blocker records are too numerous to list. The findings view shows the current blockers.
-        let to_event = |record: &EventRecordJson| {
-            let line = line::from_body(&record.body).filter(|_| !matches!(record.body, RecordBody::Blocker(_)))?;
-            Some(TopEvent { at_ms: record.at_ms, cluster: record.cluster.clone(), line })
-        };
-        self.events.extend(records.iter().filter_map(to_event));
+        for record in records {
+            if !matches!(record.body, RecordBody::Blocker(_))
+                && let Some(line) = line::from_body(&record.body)
+            {
+                self.events.push_back(TopEvent { at_ms: record.at_ms, cluster: record.cluster.clone(), line });
+            }
+        }
         self.events.drain(..self.events.len().saturating_sub(MAX_EVENTS));
-        (self.states, self.updated_at, self.failure) = (states, Some(now), None);
+        self.states = states;
+        self.updated_at = Some(now);
+        self.failure = None;
     }
 
     pub(super) fn set_failure(&mut self, reason: String) {
@@ -114,8 +120,10 @@ impl TopState {
 
     /// Returns why the states are stale and what to do, or `None` if they are current.
     pub(super) fn stale_reason(&self, now: Instant) -> Option<String> {
+        if self.failure.is_some() {
+            return self.failure.clone();
+        }
         let problem = match self.updated_at {
-            _ if self.failure.is_some() => return self.failure.clone(),
             None => return Some("Asking the daemon …".to_owned()),
             Some(at) if now.duration_since(at) > STALE_AFTER => "The daemon does not answer",
             Some(_) if self.states.iter().any(is_loop_stalled) => "The daemon's loop stands still",
@@ -133,9 +141,12 @@ impl TopState {
     /// Returns the daemon's time in Unix milliseconds. It is extrapolated between responses, unless the data is stale
     /// or comes from a simulation, which has its own speed.
     pub(super) fn time_ms(&self, state: &ClusterStateJson, now: Instant) -> i64 {
-        let extrapolate_from = self.updated_at.filter(|_| !state.simulated && self.stale_reason(now).is_none());
-        let since =
-            extrapolate_from.map(|at| now.duration_since(at) + Duration::from_millis(state.age_ms)).unwrap_or_default();
+        let since = match self.updated_at {
+            Some(at) if !state.simulated && self.stale_reason(now).is_none() => {
+                now.duration_since(at) + Duration::from_millis(state.age_ms)
+            }
+            _ => Duration::ZERO,
+        };
         state.as_of_ms.saturating_add(i64::try_from(since.as_millis()).unwrap_or(0))
     }
 

@@ -79,7 +79,9 @@ pub(super) fn fit_width(mut line: StyledLine, width: usize) -> StyledLine {
             span.content = text.into();
             remaining -= span.width();
         }
-        line.spans.extend((width > 0).then(|| span("…", DIM)));
+        if width > 0 {
+            line.spans.push(span("…", DIM));
+        }
     }
     let padding = width.saturating_sub(line.width());
     line.push_span(" ".repeat(padding));

@@ -41,9 +41,9 @@ fn find_ca(
 ) -> Result<(PemSource, PemSource), YamlErrors> {
     let mut parse_error = None;
     for text in documents {
-        let walk = YamlReader::new(file, text);
-        let Some(root) = yaml::parse(&walk) else {
-            parse_error = parse_error.or(walk.finish::<()>(None).err());
+        let reader = YamlReader::new(file, text);
+        let Some(root) = yaml::parse(&reader) else {
+            parse_error = parse_error.or(reader.finish::<()>(None).err());
             continue;
         };
         let has_kind = |kind: &str| {
@@ -54,8 +54,8 @@ fn find_ca(
         if let Some((node, location)) =
             candidates.find_map(|location| Some((node_at_path(&root, location.1)?, location)))
         {
-            let pair = read_key_pair(&walk, node, location);
-            return walk.finish(pair);
+            let pair = read_key_pair(&reader, node, location);
+            return reader.finish(pair);
         }
     }
     let message = format!(
@@ -88,7 +88,7 @@ fn node_at_path<'n>(root: &'n YamlNode, path: &[&str]) -> Option<&'n YamlNode> {
 
 /// Reads a certificate and its key, each as plain or base64-encoded PEM.
 fn read_key_pair(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     (_, path, certificate): &CaLocation,
 ) -> Option<(PemSource, PemSource)> {
@@ -105,7 +105,7 @@ fn read_key_pair(
             "{} has no certificate with its key: only a control plane's configuration has both",
             path.join(".")
         );
-        walk.error(node.position, text);
+        reader.error(node.position, text);
     }
-    certificate.zip(key)
+    Some((certificate?, key?))
 }
