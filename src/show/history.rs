@@ -143,7 +143,8 @@ impl JournalHistory {
             if changes_state(&row.body) {
                 first_seq.get_or_insert(row.seq);
             }
-            if let Some(seq) = first_seq.take_if(|_| rows.peek().is_none_or(|next| next.at_ms != row.at_ms)) {
+            let ends_change = rows.peek().is_none_or(|next| next.at_ms != row.at_ms);
+            if ends_change && let Some(seq) = first_seq.take() {
                 on_change(&history, now_ms, seq);
             }
         }
@@ -173,7 +174,8 @@ impl JournalHistory {
     fn apply(&mut self, stamp: RecordStamp, cluster: &str, body: &RecordBody) -> Option<NotableEvent> {
         match body {
             RecordBody::Start(start) => {
-                (self.mode, self.simulated) = (start.mode.clone(), start.model);
+                self.mode.clone_from(&start.mode);
+                self.simulated = start.model;
                 self.clusters.values_mut().for_each(|cluster| cluster.reset(stamp.at_ms));
             }
             RecordBody::Stop(_) => self.mark_stopped(),
@@ -181,7 +183,8 @@ impl JournalHistory {
                 self.mode.clone_from(&reload.mode);
                 for (_, removed) in self.clusters.iter_mut().filter(|(name, _)| !reload.watched.contains(name)) {
                     removed.reset(stamp.at_ms);
-                    (removed.route, removed.harms) = (None, BTreeMap::new());
+                    removed.route = None;
+                    removed.harms.clear();
                 }
             }
             RecordBody::Successors(record) => {
@@ -211,7 +214,10 @@ impl JournalHistory {
     }
 
     fn mark_stopped(&mut self) {
-        self.clusters.values_mut().for_each(|cluster| (cluster.watched, cluster.layers) = (false, None));
+        for cluster in self.clusters.values_mut() {
+            cluster.watched = false;
+            cluster.layers = None;
+        }
     }
 
     /// Moves harms and pauses to the successor clusters. A harm stays until it is acknowledged under its new names.
@@ -220,7 +226,8 @@ impl JournalHistory {
         let inherited: Vec<_> = from.map(|from| (from.harms.clone(), from.pause.clone())).collect();
         for successor in successors.iter().filter(|successor| successor.certain) {
             if let Some(from) = self.clusters.get_mut(&successor.from) {
-                (from.harms, from.pause) = (BTreeMap::new(), None);
+                from.harms.clear();
+                from.pause = None;
             }
         }
         for (successor, (harms, pause)) in successors.iter().zip(inherited) {
@@ -237,7 +244,9 @@ impl JournalHistory {
 impl ClusterHistory {
     /// Clears the state that a new process records again. The route, harm and pause carry over.
     fn reset(&mut self, at_ms: i64) {
-        (self.last_state, self.watched, self.layers) = (None, false, None);
+        self.last_state = None;
+        self.watched = false;
+        self.layers = None;
         self.findings.clear();
         self.incidents.clear();
         self.cleared_blockers.extend(std::mem::take(&mut self.blockers).into_values().map(|blocker| (blocker, at_ms)));
@@ -282,7 +291,8 @@ impl ClusterHistory {
             RecordBody::Harm(_) => Some(NotableEvent::NeedsOperator),
             RecordBody::Incident(incident) if exhausted(incident) => {
                 let before = self.incident_rows.get(&incident.incident).and_then(|rows| rows.last());
-                before.is_none_or(|(_, before)| !exhausted(before)).then_some(NotableEvent::NeedsOperator)
+                let was_exhausted = before.is_some_and(|(_, before)| exhausted(before));
+                if was_exhausted { None } else { Some(NotableEvent::NeedsOperator) }
             }
             _ => None,
         }
@@ -290,7 +300,10 @@ impl ClusterHistory {
 
     fn apply(&mut self, stamp: RecordStamp, body: &RecordBody) {
         match body {
-            RecordBody::State(state) => (self.last_state, self.watched) = (Some((stamp, (**state).clone())), true),
+            RecordBody::State(state) => {
+                self.last_state = Some((stamp, (**state).clone()));
+                self.watched = true;
+            }
             RecordBody::Layers(levels) => {
                 self.layers = Some(levels.clone());
                 self.watched |= levels.values().all(|level| level != HealthLevel::Unknown.name());
@@ -307,16 +320,20 @@ impl ClusterHistory {
             RecordBody::Incident(incident) => {
                 self.incident_rows.entry(incident.incident.clone()).or_default().push((stamp, incident.clone()));
                 self.incidents.remove(&incident.incident);
-                let open = !incident.has_state(IncidentState::Closed);
-                self.incidents.extend(open.then(|| (incident.incident.clone(), (stamp, incident.clone()))));
+                if !incident.has_state(IncidentState::Closed) {
+                    self.incidents.insert(incident.incident.clone(), (stamp, incident.clone()));
+                }
             }
             RecordBody::Blocker(blocker) => {
                 let key = [blocker.playbook.clone(), blocker.node.clone(), blocker.check.clone()];
-                self.cleared_blockers.extend(self.blockers.remove(&key).map(|cleared| (cleared, stamp.at_ms)));
-                self.blockers
-                    .extend((blocker.change == ConditionChange::Raised).then(|| (key, (stamp, blocker.clone()))));
+                if let Some(cleared) = self.blockers.remove(&key) {
+                    self.cleared_blockers.push((cleared, stamp.at_ms));
+                }
+                if blocker.change == ConditionChange::Raised {
+                    self.blockers.insert(key, (stamp, blocker.clone()));
+                }
             }
-            RecordBody::Route(route) => self.route = route.direct.then(|| (stamp, route.clone())),
+            RecordBody::Route(route) => self.route = if route.direct { Some((stamp, route.clone())) } else { None },
             RecordBody::Command(command) => match (&command.command, &command.playbook, &command.node) {
                 (CommandKind::Pause, ..) => self.pause = Some((stamp, command.clone())),
                 (CommandKind::Resume, ..) => self.pause = None,
@@ -332,21 +349,27 @@ impl ClusterHistory {
                 harm: None,
             }),
             RecordBody::Outcome(outcome) => {
-                self.run_mut(&outcome.run).for_each(|run| run.steps.push((stamp, outcome.clone())))
+                if let Some(run) = self.run_mut(&outcome.run) {
+                    run.steps.push((stamp, outcome.clone()));
+                }
             }
             RecordBody::Run(result) => {
-                self.run_mut(&result.run).for_each(|run| run.result = Some((stamp, result.clone())))
+                if let Some(run) = self.run_mut(&result.run) {
+                    run.result = Some((stamp, result.clone()));
+                }
             }
             RecordBody::Harm(harm) => {
                 self.harms = BTreeMap::from([([harm.playbook.clone(), harm.node.clone()], (stamp, harm.clone()))]);
-                self.run_mut(&harm.run).for_each(|run| run.harm = Some((stamp, harm.clone())));
+                if let Some(run) = self.run_mut(&harm.run) {
+                    run.harm = Some((stamp, harm.clone()));
+                }
             }
             _ => {}
         }
     }
 
-    fn run_mut(&mut self, id: &str) -> impl Iterator<Item = &mut RunHistory> {
-        self.runs.iter_mut().rfind(|run| run.decision.1.run == id).into_iter()
+    fn run_mut(&mut self, id: &str) -> Option<&mut RunHistory> {
+        self.runs.iter_mut().rfind(|run| run.decision.1.run == id)
     }
 
     /// Returns the open findings whose rules this version knows.
@@ -374,8 +397,8 @@ impl ClusterHistory {
 
     /// Returns an open incident's root cause and severity. For the worst incident, both come from the recorded state.
     pub(crate) fn root_cause(&self, incident: &str) -> Option<(FindingKeyJson, Option<HealthLevel>)> {
-        if let Some((_, recorded)) =
-            self.last_state.as_ref().filter(|(_, recorded)| recorded.incident.as_deref() == Some(incident))
+        if let Some((_, recorded)) = &self.last_state
+            && recorded.incident.as_deref() == Some(incident)
         {
             let root = FindingKeyJson::from(recorded.root.as_ref()?);
             // Just before defib detects that it is isolated, it sees an outage. Isolation must not rank above that.

@@ -249,14 +249,12 @@ impl StatusHub {
             age_ms,
             now: now.mono,
         };
-        let state = api::build_cluster_state(state_context, self.latest(&cluster.name).1.as_deref());
-        let acknowledgement =
-            self.lock_published().notified.get(&cluster.name).and_then(|outage| outage.acknowledgement.clone());
-        ClusterStateJson {
-            acknowledgement: acknowledgement
-                .filter(|_| !matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk)),
-            ..state
+        let mut state = api::build_cluster_state(state_context, self.latest(&cluster.name).1.as_deref());
+        if !matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
+            state.acknowledgement =
+                self.lock_published().notified.get(&cluster.name).and_then(|outage| outage.acknowledgement.clone());
         }
+        state
     }
 
     /// Registers the latest notice of every open outage. The tickets of all other outages expire.
@@ -264,9 +262,11 @@ impl StatusHub {
         let mut published = self.lock_published();
         let mut previous = std::mem::take(&mut published.notified);
         for notice in open.iter().filter(|notice| !notice.ack_token.is_empty()) {
-            let existing = previous.remove(&notice.cluster).filter(|outage| outage.ticket == notice.ack_token);
-            let new = || NotifiedOutage { ticket: notice.ack_token.clone(), acknowledgement: notice.ack.clone() };
-            published.notified.insert(notice.cluster.clone(), existing.unwrap_or_else(new));
+            let outage = match previous.remove(&notice.cluster) {
+                Some(existing) if existing.ticket == notice.ack_token => existing,
+                _ => NotifiedOutage { ticket: notice.ack_token.clone(), acknowledgement: notice.ack.clone() },
+            };
+            published.notified.insert(notice.cluster.clone(), outage);
         }
     }
 
@@ -289,13 +289,14 @@ impl StatusHub {
         }
         let acknowledgement = NoticeAck { name: by.to_owned(), at_ms: self.clock.now().wall.0 };
         self.update(|published, revision| {
-            for (cluster, outage) in published.notified.iter_mut().filter(|(_, outage)| outage.matches_ticket(tickets))
-            {
+            for (cluster, outage) in &mut published.notified {
+                if !outage.matches_ticket(tickets) {
+                    continue;
+                }
                 outage.acknowledgement.get_or_insert_with(|| acknowledgement.clone());
-                published
-                    .statuses
-                    .entry(cluster.clone())
-                    .and_modify(|(status_revision, _)| *status_revision = revision);
+                if let Some((status_revision, _)) = published.statuses.get_mut(cluster) {
+                    *status_revision = revision;
+                }
             }
         });
     }
@@ -321,10 +322,9 @@ impl StatusHub {
             status.as_deref().map_or(HealthLevel::Unknown, HealthLevel::from_status)
         };
         let worst = latest.rev().max_by_key(|(_, status)| level(status).urgency());
-        worst.map_or_else(String::new, |(cluster, status)| {
-            let headline = api::build_headline(cluster.text_context(settings.mode), status.as_deref());
-            format!("{}: {}: {}", cluster.name, headline.state.title(), headline.sentence)
-        })
+        let Some((cluster, status)) = worst else { return String::new() };
+        let headline = api::build_headline(cluster.text_context(settings.mode), status.as_deref());
+        format!("{}: {}: {}", cluster.name, headline.state.title(), headline.sentence)
     }
 
     /// The newest revision of a cluster's status, or of everything if `cluster` is empty.

@@ -302,17 +302,15 @@ fn update_blockers(cluster: &ClusterId, status: &ClusterStatus, published: &mut 
 fn update_budgets(cluster: &ClusterId, status: &ClusterStatus, used_budgets: &mut BTreeSet<(String, FindingSubject)>) {
     let used = status.limits.iter().filter(|limit| limit.used > 0 || limit.exhausted || is_full());
     used_budgets.extend(used.map(|limit| (limit.playbook.clone(), limit.subject.clone())));
-    for limit in
-        status.limits.iter().filter(|limit| used_budgets.contains(&(limit.playbook.clone(), limit.subject.clone())))
-    {
+    for limit in status.limits.iter() {
+        if !used_budgets.contains(&(limit.playbook.clone(), limit.subject.clone())) {
+            continue;
+        }
         let labels =
             [("cluster", cluster.clone()), ("playbook", limit.playbook.clone()), ("scope", limit.subject.to_string())];
         // Without a journal, the use is unknown, so there is no value.
-        gauge!(BUDGET_REMAINING, &labels).set(if status.journal_available {
-            f64::from(limit.remaining())
-        } else {
-            f64::NAN
-        });
+        let remaining = if status.journal_available { f64::from(limit.remaining()) } else { f64::NAN };
+        gauge!(BUDGET_REMAINING, &labels).set(remaining);
     }
 }
 

@@ -37,9 +37,10 @@ pub(crate) struct FaultOnset<'a> {
 impl FaultOnset<'_> {
     /// Returns whether a change of this kind, on this node, can cause the root finding.
     pub(crate) fn is_suspect(&self, change: &ClusterChange) -> bool {
-        let Some(rule) = diagnosis::find_rule(self.finding).filter(|rule| rule.layer() != StackLayer::Observer) else {
+        let Some(rule) = diagnosis::find_rule(self.finding) else { return false };
+        if rule.layer() == StackLayer::Observer {
             return false;
-        };
+        }
         let same_node = self.nodes.is_empty() || change.node.as_deref().is_none_or(|node| self.nodes.contains(&node));
         let workload_independent = UNAFFECTED_BY_WORKLOADS.contains(&rule.component);
         match change.kind {

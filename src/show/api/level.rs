@@ -125,7 +125,10 @@ pub(super) fn all_apiservers_down(status: &ClusterStatus) -> bool {
 /// Returns the number of working API servers, or `None` if none has failed.
 pub(super) fn working_apiserver_count(status: &ClusterStatus) -> Option<usize> {
     let nodes = failed_apiservers(status);
-    (!nodes.is_empty()).then(|| status.node_metrics.len().saturating_sub(nodes.len()))
+    if nodes.is_empty() {
+        return None;
+    }
+    Some(status.node_metrics.len().saturating_sub(nodes.len()))
 }
 
 /// Returns the nodes whose API server has failed.

@@ -123,10 +123,11 @@ impl From<&UnknownReason> for UnknownReasonJson {
             UnknownReason::ObserverSide { probe, cause } => {
                 UnknownReasonJson::LocalError { probe: name(probe), text: cause.to_string() }
             }
-            UnknownReason::Failed { probe, failure } => {
-                let (failure, text) = (failure.name().to_owned(), failure.to_string());
-                UnknownReasonJson::Failed { probe: name(probe), failure, text }
-            }
+            UnknownReason::Failed { probe, failure } => UnknownReasonJson::Failed {
+                probe: name(probe),
+                failure: failure.name().to_owned(),
+                text: failure.to_string(),
+            },
             UnknownReason::SingleSample(probe) => UnknownReasonJson::SingleSample { probe: name(probe) },
             UnknownReason::Pending(_) => UnknownReasonJson::TooEarly,
             UnknownReason::MissingData(probe, message) => {
@@ -193,7 +194,7 @@ pub enum UnblockConditionJson {
 }
 
 impl UnblockConditionJson {
-    /// Converts a `UnblockCondition`. Times are relative to `now`.
+    /// Converts an `UnblockCondition`. Times are relative to `now`.
     pub(super) fn from_condition(condition: &UnblockCondition, now: MonotonicTime) -> UnblockConditionJson {
         match condition {
             UnblockCondition::At(tick) => UnblockConditionJson::Time { in_ms: to_ms(tick.since(now)) },

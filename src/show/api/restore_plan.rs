@@ -57,11 +57,11 @@ pub(crate) fn build_restore_plan(
     addresses: &BTreeMap<&str, &str>,
     talos: bool,
 ) -> RestorePlanJson {
-    let to_json = |to_json: &restoration::EtcdDataCopy| EtcdDataCopyJson {
-        node: to_json.node.clone(),
-        index: to_json.last_index.map(|(index, _)| index),
-        reported_ms: to_json.last_index.map(|(_, at)| at.0),
-        source: to_json.source.name().to_owned(),
+    let to_json = |copy: &restoration::EtcdDataCopy| EtcdDataCopyJson {
+        node: copy.node.clone(),
+        index: copy.last_index.map(|(index, _)| index),
+        reported_ms: copy.last_index.map(|(_, at)| at.0),
+        source: copy.source.name().to_owned(),
     };
     let best = plan.restore_from.as_ref().ok().and_then(|source| plan.copies.iter().find(|copy| copy.node == *source));
     RestorePlanJson {
@@ -117,15 +117,14 @@ fn talos_commands(
         "Talos 1.14 and newer: if ETCD is a partition here, write ETCD,EPHEMERAL below".to_owned(),
         format!("talosctl -n {node_list} get volumestatus"),
     ));
-    commands.extend(copies.iter().zip(&all_addresses).map(|(copy, address)| {
+    for copy in copies {
+        let address = address(&copy.node);
         let purpose = format!("ERASES the data of {}. Do this only if quorum cannot come back", copy.node);
-        new_command(
-            purpose,
-            format!(
-                "talosctl -n {address} -e {address} reset --graceful=false --reboot --system-labels-to-wipe=EPHEMERAL"
-            ),
-        )
-    }));
+        let command = format!(
+            "talosctl -n {address} -e {address} reset --graceful=false --reboot --system-labels-to-wipe=EPHEMERAL"
+        );
+        commands.push(new_command(purpose, command));
+    }
     commands.push(new_command(
         "wait until every etcd is in the state Preparing".to_owned(),
         format!("talosctl -n {node_list} service etcd"),

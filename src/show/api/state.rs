@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use defib_engine::incident::Incident;
 use defib_engine::ledger::LimitUsage;
+use defib_engine::pause::ClusterPause;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::{ClusterStatus, Finding};
 use defib_engine::time::{ClockReading, MonotonicTime};
@@ -36,7 +38,7 @@ pub struct ClusterStateJson {
     #[serde(flatten)]
     pub headline: ClusterHeadline,
     /// `healthy`, `outage` or `unknown`: an older scale for scripts, in which degraded counts as an outage. defib
-    /// itself reads `build_cluster_state`.
+    /// itself reads `state`.
     pub verdict: String,
     /// When the loop last ran, Unix milliseconds.
     pub as_of_ms: i64,
@@ -307,11 +309,13 @@ impl ApiRouteJson {
 
     /// Describes the first ready API server and how to use it.
     pub fn describe_access(&self) -> Option<String> {
-        let server = self.server.as_ref().map(|server| match server.contains('[') {
-            true => format!(" (`kubectl -s '{server}'`)"),
-            false => format!(" (`kubectl -s {server}`)"),
-        });
-        self.ready.first().map(|node| format!("{node}{}", server.unwrap_or_default()))
+        let node = self.ready.first()?;
+        let server = match &self.server {
+            Some(server) if server.contains('[') => format!(" (`kubectl -s '{server}'`)"),
+            Some(server) => format!(" (`kubectl -s {server}`)"),
+            None => String::new(),
+        };
+        Some(format!("{node}{server}"))
     }
 }
 
@@ -377,39 +381,17 @@ pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterS
         headline.sentence = "defib's loop stands still: what follows is old.".to_owned();
         headline.affected = Some(super::IMPACT_UNKNOWN.to_owned());
     }
-    let mut findings: Vec<_> = status.findings.iter().collect();
-    findings.sort_by_key(|finding| (finding.layer, finding.key.clone()));
-    let to_json = |finding: &Finding| OpenFindingJson {
-        key: FindingKeyJson::from(&finding.key),
-        layer: finding.layer.name().to_owned(),
-        class: finding.class.name().to_owned(),
-        since_ms: finding.since.0,
-        text: finding.evidence(status.now).into_owned(),
-        next_steps: super::headline::open_finding_steps(context, status, finding),
-        explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
-        flapping: status.flapping_absent.contains(&finding.key),
-    };
-    let findings = findings.into_iter().map(to_json).collect();
+    let findings = findings_to_json(context, status);
     let names = state_context.cluster.nodes.iter().map(String::as_str);
     let addresses = names.zip(state_context.cluster.addresses.iter().map(String::as_str)).collect();
     let restore_plan =
         status.restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.talos));
-    let proposal = status.proposal.as_ref().map(|proposal| ProposedRunJson {
-        run: proposal.run.clone(),
-        playbook: proposal.playbook.clone(),
-        node: proposal.node.clone(),
-        until_ms: proposal.expires_at.0,
-        approve_command: context.command(&format!("defib approve {}", proposal.run)),
-    });
-    let harm = status.harm.as_ref().map(|harm| HarmJson {
-        run: harm.run.clone(),
-        playbook: harm.playbook.clone(),
-        node: harm.node.clone(),
-        text: harm.loss.to_string(),
-        ack_command: harm.ack_command(&state_context.cluster.name),
-    });
+    let proposal = proposal_to_json(context, status);
+    let harm = harm_to_json(&state_context.cluster.name, status);
     let route = ApiRouteJson::from_route(context, &status.route);
     let vip = state_context.cluster.endpoint(status);
+    let has_journal = state_context.without_journal.is_none();
+    let limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
     ClusterStateJson {
         version: API_VERSION,
         process: state_context.process,
@@ -422,53 +404,23 @@ pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterS
         age_ms: state_context.age_ms,
         mode: state_context.mode.to_string(),
         allowed_playbooks: state_context.cluster.allowed_playbooks,
-        limits: if state_context.without_journal.is_some() {
-            Vec::new()
-        } else {
-            limits_to_json(status, state_context.now)
-        },
+        limits,
         without_journal: state_context.without_journal,
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
         cut_off: status.self_isolated,
         root: status.root_cause().map(FindingKeyJson::from),
-        incidents: status
-            .incidents
-            .iter()
-            .map(|incident| IncidentJson {
-                incident: incident.id.clone(),
-                root: FindingKeyJson::from(&incident.root),
-                recurrence: incident.describe_recurrence(),
-                findings: incident.findings.iter().map(FindingKeyJson::from).collect(),
-            })
-            .collect(),
+        incidents: status.incidents.iter().map(incident_to_json).collect(),
         findings,
         metrics: super::node_metrics::from_status(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_facts),
         unknown: status.unknown.iter().map(super::unknown_to_json).collect(),
         decisions: super::blockers::ranked_plans(status, state_context.now),
-        run: status.run.as_ref().map(|run| ActiveRunJson {
-            run: run.id.clone(),
-            playbook: run.playbook.clone(),
-            node: run.node.clone(),
-            phase: super::headline::describe_phase(run),
-            repairs: run.modifies_node,
-        }),
+        run: run_to_json(status),
         proposal,
         restore_plan,
         harm,
         acknowledgement: None,
-        pauses: status
-            .pauses
-            .iter()
-            .map(|pause| PauseEntry {
-                kind: pause.kind.name().to_owned(),
-                blocks_from: pause.blocks_from.to_string(),
-                requested_by: pause.by.clone(),
-                reason: pause.reason.clone(),
-                since_ms: pause.since.0,
-                until_ms: pause.until.map(|until| until.0),
-            })
-            .collect(),
+        pauses: status.pauses.iter().map(pause_to_json).collect(),
         vip,
         vip_holder: status.vip_holder.clone(),
         route,
@@ -476,6 +428,76 @@ pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterS
         source: StateSource::Daemon,
     }
     .with_verdict()
+}
+
+/// Converts the open findings, lowest layer first.
+fn findings_to_json(context: TextContext<'_>, status: &ClusterStatus) -> Vec<OpenFindingJson> {
+    let mut findings: Vec<_> = status.findings.iter().collect();
+    findings.sort_by_key(|finding| (finding.layer, finding.key.clone()));
+    let to_json = |finding: &Finding| OpenFindingJson {
+        key: FindingKeyJson::from(&finding.key),
+        layer: finding.layer.name().to_owned(),
+        class: finding.class.name().to_owned(),
+        since_ms: finding.since.0,
+        text: finding.evidence(status.now).into_owned(),
+        next_steps: super::headline::open_finding_steps(context, status, finding),
+        explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
+        flapping: status.flapping_absent.contains(&finding.key),
+    };
+    findings.into_iter().map(to_json).collect()
+}
+
+fn incident_to_json(incident: &Incident) -> IncidentJson {
+    IncidentJson {
+        incident: incident.id.clone(),
+        root: FindingKeyJson::from(&incident.root),
+        recurrence: incident.describe_recurrence(),
+        findings: incident.findings.iter().map(FindingKeyJson::from).collect(),
+    }
+}
+
+fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
+    PauseEntry {
+        kind: pause.kind.name().to_owned(),
+        blocks_from: pause.blocks_from.to_string(),
+        requested_by: pause.by.clone(),
+        reason: pause.reason.clone(),
+        since_ms: pause.since.0,
+        until_ms: pause.until.map(|until| until.0),
+    }
+}
+
+fn proposal_to_json(context: TextContext<'_>, status: &ClusterStatus) -> Option<ProposedRunJson> {
+    let proposal = status.proposal.as_ref()?;
+    Some(ProposedRunJson {
+        run: proposal.run.clone(),
+        playbook: proposal.playbook.clone(),
+        node: proposal.node.clone(),
+        until_ms: proposal.expires_at.0,
+        approve_command: context.command(&format!("defib approve {}", proposal.run)),
+    })
+}
+
+fn harm_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmJson> {
+    let harm = status.harm.as_ref()?;
+    Some(HarmJson {
+        run: harm.run.clone(),
+        playbook: harm.playbook.clone(),
+        node: harm.node.clone(),
+        text: harm.loss.to_string(),
+        ack_command: harm.ack_command(cluster),
+    })
+}
+
+fn run_to_json(status: &ClusterStatus) -> Option<ActiveRunJson> {
+    let run = status.run.as_ref()?;
+    Some(ActiveRunJson {
+        run: run.id.clone(),
+        playbook: run.playbook.clone(),
+        node: run.node.clone(),
+        phase: super::headline::describe_phase(run),
+        repairs: run.modifies_node,
+    })
 }
 
 fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJson> {
@@ -492,12 +514,12 @@ fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJso
 }
 
 /// Converts a journal record for clients that follow the event stream.
-pub fn record_to_json(revision: u64, record_to_json: &NewRecord) -> EventRecordJson {
+pub fn record_to_json(revision: u64, record: &NewRecord) -> EventRecordJson {
     EventRecordJson {
         revision,
-        at_ms: record_to_json.at_ms,
-        cluster: record_to_json.cluster.clone(),
+        at_ms: record.at_ms,
+        cluster: record.cluster.clone(),
         version: RECORD_VERSION,
-        body: record_to_json.body.clone(),
+        body: record.body.clone(),
     }
 }

@@ -25,7 +25,10 @@ pub struct WorkersJson {
 impl WorkersJson {
     /// Returns `None` if there are no workers, or defib may not see them.
     pub(super) fn from_facts(workers: &observation::WorkerPool) -> Option<WorkersJson> {
-        let total = workers.total.filter(|total| *total > 0)?;
+        let total = workers.total?;
+        if total == 0 {
+            return None;
+        }
         let name = |worker: &WorkerNode| worker.name.clone();
         Some(WorkersJson {
             total,

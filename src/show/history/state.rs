@@ -1,6 +1,6 @@
 //! Converts a cluster's replayed history to the [`ClusterStateJson`] that every screen shows.
 //!
-//! A journal without `state_at` records does not show when an intermittent finding was present. It counts as present
+//! A journal without `state` records does not show when an intermittent finding was present. It counts as present
 //! while another outage lasts, and otherwise as absent. Nor does such a journal show what defib could not check.
 
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ use defib_engine::regression::{Regression, RegressionKind};
 use defib_engine::route::ApiRoute;
 use defib_engine::status::{ClusterStatus, Finding, NodeMetrics};
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
+use defib_journal::body::StateBody;
 use defib_journal::restore;
 
 use super::ClusterHistory;
@@ -69,16 +70,13 @@ impl ClusterHistory {
         };
         let causes = causal_graph(&self.open_findings(), context);
         status.findings.iter_mut().for_each(|finding| finding.explained_by = causes.direct_causes(&finding.key));
-        for (_, finding) in self.findings.values().filter(|(_, finding)| finding.vm_id.is_some()) {
-            status.node_metrics.entry(finding.scope.clone()).and_modify(|metrics| {
-                (metrics.vm_id, metrics.busiest_guest_id) = (finding.vm_id, finding.busiest_guest_id)
-            });
-        }
         for (_, finding) in self.findings.values() {
-            status
-                .node_metrics
-                .entry(finding.scope.clone())
-                .and_modify(|metrics| metrics.template_vars.extend(finding.template_vars.clone()));
+            let Some(metrics) = status.node_metrics.get_mut(&finding.scope) else { continue };
+            if finding.vm_id.is_some() {
+                metrics.vm_id = finding.vm_id;
+                metrics.busiest_guest_id = finding.busiest_guest_id;
+            }
+            metrics.template_vars.extend(finding.template_vars.clone());
         }
         let recorded = self.last_state.as_ref().map(|(_, recorded)| recorded);
         if let Some(recorded) = recorded {
@@ -91,25 +89,14 @@ impl ClusterHistory {
             status.route.ready.clone_from(&recorded.ready);
         }
         let mut state = api::build_cluster_state(StateContext::without_daemon(context, status.now), Some(&status));
-        let headline = &mut state.headline;
-        if let Some(recorded) = recorded.cloned() {
-            // Older versions did not record who is affected. Derive it from the findings if they yield the same state.
-            let derived = headline.affected.take().filter(|_| headline.state.name() == recorded.state);
-            (headline.affected, headline.confidence) = (recorded.affected.or(derived), recorded.confidence);
-            headline.state = HealthLevel::from_name(&recorded.state).unwrap_or(HealthLevel::Unknown);
-            (headline.sentence, headline.since_ms, headline.cause) =
-                (recorded.summary, recorded.since_ms, recorded.cause);
-            (headline.other_problems, headline.next_steps, state.root) =
-                (recorded.other_causes, recorded.next_steps, recorded.root.as_ref().map(FindingKeyJson::from));
-            headline.recent_changes = recorded.changed;
-            state
-                .pauses
-                .extend(recorded.pauses.into_iter().filter(|pause| pause.until_ms.is_none_or(|until| until > at_ms)));
-        } else if headline.state == HealthLevel::Healthy {
-            (headline.state, headline.sentence) = (HealthLevel::Unknown, NO_FINDINGS_TEXT.to_owned());
+        if let Some(recorded) = recorded {
+            apply_recorded_state(&mut state, recorded.clone(), at_ms);
+        } else if state.headline.state == HealthLevel::Healthy {
+            state.headline.state = HealthLevel::Unknown;
+            state.headline.sentence = NO_FINDINGS_TEXT.to_owned();
         } else {
             // Findings alone do not say what could not be checked.
-            headline.confidence = None;
+            state.headline.confidence = None;
         }
         ClusterStateJson { source: StateSource::Journal(recorded.cloned().map(Box::new)), ..state }.with_verdict()
     }
@@ -137,15 +124,18 @@ impl ClusterHistory {
 
     fn harm(&self) -> Option<Regression> {
         let ([playbook, node], (_, harm)) = self.harms.first_key_value()?;
-        let loss =
-            harm.voters_before.zip(harm.voters_after).map_or(RegressionKind::ApiAvailability, |(before, left)| {
-                RegressionKind::Voters { before, remaining: left }
-            });
+        let loss = match (harm.voters_before, harm.voters_after) {
+            (Some(before), Some(remaining)) => RegressionKind::Voters { before, remaining },
+            _ => RegressionKind::ApiAvailability,
+        };
         Some(Regression { run: harm.run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
     }
 
     fn pause_at(&self, at_ms: i64) -> Option<ClusterPause> {
-        let (stamp, command) = self.pause.as_ref().filter(|(_, command)| command.until_ms > Some(at_ms))?;
+        let (stamp, command) = self.pause.as_ref()?;
+        if command.until_ms? <= at_ms {
+            return None;
+        }
         Some(ClusterPause {
             kind: PauseKind::Command,
             by: command.operator.clone(),
@@ -161,6 +151,25 @@ impl ClusterHistory {
         let direct_since = route.direct_since_ms.map(UnixMs);
         ApiRoute { direct: true, direct_since, ready: route.ready.clone(), suspect: Vec::new() }
     }
+}
+
+/// Overwrites what was derived from the findings with what the daemon recorded.
+fn apply_recorded_state(state: &mut ClusterStateJson, recorded: StateBody, at_ms: i64) {
+    let headline = &mut state.headline;
+    // Older versions did not record who is affected. Keep the derived text if the findings yield the same state.
+    if recorded.affected.is_some() || headline.state.name() != recorded.state {
+        headline.affected = recorded.affected;
+    }
+    headline.confidence = recorded.confidence;
+    headline.state = HealthLevel::from_name(&recorded.state).unwrap_or(HealthLevel::Unknown);
+    headline.sentence = recorded.summary;
+    headline.since_ms = recorded.since_ms;
+    headline.cause = recorded.cause;
+    headline.other_problems = recorded.other_causes;
+    headline.next_steps = recorded.next_steps;
+    headline.recent_changes = recorded.changed;
+    state.root = recorded.root.as_ref().map(FindingKeyJson::from);
+    state.pauses.extend(recorded.pauses.into_iter().filter(|pause| pause.until_ms.is_none_or(|until| until > at_ms)));
 }
 
 /// Builds the causal graph of these findings.

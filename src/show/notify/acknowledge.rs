@@ -36,13 +36,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
-/// Returns a new ticket, or an empty string if the system RNG fails. Notifications that `together` groups get the same
+/// Returns a new ticket, or an empty string if the system RNG fails. Notifications that `merge` groups get the same
 /// ticket.
 pub(super) fn new_ticket(at_ms: i64, summary: &str) -> String {
     static SECRET: OnceLock<Option<Key>> = OnceLock::new();
     let secret = SECRET.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).ok());
-    let derive = |key| super::to_hex(&sign(key, format!("{at_ms} {summary}").as_bytes()).as_ref()[..TICKET_BYTES]);
-    secret.as_ref().map_or_else(String::new, derive)
+    let Some(key) = secret else { return String::new() };
+    let signature = sign(key, format!("{at_ms} {summary}").as_bytes());
+    super::to_hex(&signature.as_ref()[..TICKET_BYTES])
 }
 
 /// Joins the tickets of these notifications into one string, which [`StatusHub::acknowledge`] splits again.
@@ -54,7 +55,7 @@ pub(super) fn join_tickets(notices: &[NoticeBody]) -> String {
 /// Returns the notification's ticket, if its outage can still be acknowledged.
 pub(super) fn open_ticket(notice: &NoticeBody) -> Option<&str> {
     let is_open = !notice.ends_thread() && notice.ack.is_none() && !notice.ack_token.is_empty();
-    is_open.then_some(&notice.ack_token)
+    if is_open { Some(notice.ack_token.as_str()) } else { None }
 }
 
 /// Returns the acknowledgement link, if a reverse proxy for the dashboard is configured.
@@ -72,13 +73,16 @@ pub fn sanitize_name(input: &str) -> Option<String> {
     for grapheme in input.graphemes(true) {
         let mut chars = grapheme.chars();
         match chars.next() {
-            Some(first) if is_letter(first) => letters.extend([first].into_iter().chain(chars.filter(is_visible_mark))),
+            Some(first) if is_letter(first) => {
+                letters.push(first);
+                letters.extend(chars.filter(is_visible_mark));
+            }
             _ => letters.push(' '),
         }
     }
     let words: Vec<&str> = letters.split_whitespace().collect();
     let name: String = escape_invisible(&words.join(" ")).chars().take(MAX_NAME_CHARS).collect();
-    (!name.is_empty()).then(|| name.trim_end().to_owned())
+    if name.is_empty() { None } else { Some(name.trim_end().to_owned()) }
 }
 
 /// A line of ntfy's stream: <https://docs.ntfy.sh/subscribe/api/#json-message-format>.
@@ -133,7 +137,9 @@ async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut Strin
         if start.elapsed() > MAX_BACKOFF {
             backoff = INITIAL_BACKOFF;
         }
-        if let Some(error) = result.as_ref().err().filter(|_| backoff == INITIAL_BACKOFF) {
+        if backoff == INITIAL_BACKOFF
+            && let Err(error) = &result
+        {
             tracing::warn!(to = receiver.name, %error, "the topic of `seen-url-file` cannot be read: its button does nothing");
         }
         sleep(backoff.max(result.err().map_or(Duration::ZERO, |error| error.retry_after()))).await;

@@ -37,7 +37,10 @@ pub(super) async fn notify(
     link: Option<&str>,
 ) -> Result<String, SendError> {
     let json = webhook::json_payload(notice, quiet, link);
-    let text = link.map_or_else(|| notice.text.clone(), |link| format!("{}\n{ACK_LABEL}: {link}", notice.text));
+    let text = match link {
+        Some(link) => format!("{}\n{ACK_LABEL}: {link}", notice.text),
+        None => notice.text.clone(),
+    };
     let title = &notice.title;
     let input = match receiver.input {
         CommandInputFormat::Text => format!("{title}\n{text}\n"),
@@ -132,8 +135,10 @@ async fn capture_output(output: Option<impl AsyncRead + Unpin>, buffer: &mut Vec
 }
 
 fn describe_exit(status: ExitStatus) -> String {
-    let signal = || format!("signal {}", status.signal().unwrap_or_default());
-    status.code().map_or_else(signal, |code| format!("exit code {code}"))
+    match status.code() {
+        Some(code) => format!("exit code {code}"),
+        None => format!("signal {}", status.signal().unwrap_or_default()),
+    }
 }
 
 #[cfg(test)]

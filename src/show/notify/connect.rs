@@ -48,7 +48,7 @@ impl ProxySettings {
 
     /// Returns the proxy for `target`, or `None` for a direct connection.
     pub(super) fn proxy_for(&self, target: &Uri) -> Option<Intercept> {
-        self.applies_to(target).then(|| match_proxy(&self.https_proxy, "", target)).flatten()
+        if self.applies_to(target) { match_proxy(&self.https_proxy, "", target) } else { None }
     }
 
     /// Whether this address should be reached through a proxy that defib cannot use, such as a SOCKS proxy.
@@ -67,8 +67,8 @@ impl ProxySettings {
 }
 
 fn match_proxy(https_proxy: &str, no_proxy: &str, target: &Uri) -> Option<Intercept> {
-    let proxy = Matcher::builder().https(https_proxy).no(no_proxy).build().intercept(target);
-    proxy.filter(|proxy| proxy.uri().scheme_str() == Some("http"))
+    let proxy = Matcher::builder().https(https_proxy).no(no_proxy).build().intercept(target)?;
+    if proxy.uri().scheme_str() == Some("http") { Some(proxy) } else { None }
 }
 
 fn is_loopback(address: IpAddr) -> bool {
@@ -88,8 +88,10 @@ pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) 
             Ok(stream) => return Ok(stream),
             Err(error) => {
                 // A proxy cannot reach a name that resolves to this host's loopback address.
-                let resolved = timeout(LOCAL_LOOKUP_TIMEOUT, lookup).await.ok().and_then(Result::ok);
-                resolved.filter(|resolved| resolved.iter().all(|address| is_loopback(address.ip()))).ok_or(error)?
+                match timeout(LOCAL_LOOKUP_TIMEOUT, lookup).await {
+                    Ok(Ok(resolved)) if resolved.iter().all(|address| is_loopback(address.ip())) => resolved,
+                    _ => return Err(error),
+                }
             }
         },
     };

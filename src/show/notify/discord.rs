@@ -51,5 +51,12 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
 
 /// Escapes Markdown syntax characters.
 fn escape_markdown(text: &str) -> String {
-    text.chars().flat_map(|ch| "\\*_~`|<>[]#".contains(ch).then_some('\\').into_iter().chain([ch])).collect()
+    let mut escaped = String::new();
+    for ch in text.chars() {
+        if "\\*_~`|<>[]#".contains(ch) {
+            escaped.push('\\');
+        }
+        escaped.push(ch);
+    }
+    escaped
 }

@@ -53,7 +53,8 @@ async fn ping_loop(receiver: ReceiverConfig, hub: Arc<StatusHub>, journal: Weak<
     let health = SubsystemHealthReporter::new(SubsystemKind::Receiver, &receiver.name);
     loop {
         let result = send_request(&receiver, build_request(path, hub.worst_state_line())).await;
-        if let (true, Err(error)) = (health.report(result.as_ref().err().map(ToString::to_string)), &result) {
+        let should_log = health.report(result.as_ref().err().map(ToString::to_string));
+        if should_log && let Err(error) = &result {
             tracing::warn!(to = receiver.name, %error, "no sign of life was taken");
         }
         tokio::time::sleep(delay_after(path, result.as_ref().err())).await;
@@ -80,7 +81,10 @@ fn delay_after(path: &str, error: Option<&SendError>) -> Duration {
 
 /// Returns the path to ping. `None` if the loop is hung: the missing ping raises the alarm.
 fn ping_path(loop_lag: Duration, journal_ok: bool) -> Option<&'static str> {
-    (loop_lag <= MAX_LOOP_LAG).then_some(if journal_ok { "" } else { "/fail" })
+    if loop_lag > MAX_LOOP_LAG {
+        return None;
+    }
+    Some(if journal_ok { "" } else { "/fail" })
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Sends one HTTP request to a configured URL, with time and size limits that hold whatever the server does.
 //!
-//! A non-2xx status is an error. After a 2xx status, the caller checks the start of the body (`answer`). Redirects are
-//! not followed, because the token would be sent along. No message includes the URL, because it may contain a secret.
+//! A non-2xx status is an error. After a 2xx status, the caller checks the start of the body (`response`). Redirects
+//! are not followed, because the token would be sent along. No message includes the URL, because it may contain a
+//! secret.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -80,7 +81,7 @@ impl ReceiverEndpoint {
     pub(super) fn parse(text: &str, ca: Option<&Path>) -> Result<ReceiverEndpoint, SendError> {
         let (uri, port) = parse_url(text)?;
         let proxy = ProxySettings::from_env().proxy_for(&uri);
-        let tls = (uri.scheme_str() == Some("https")).then(|| tls_config(ca)).transpose()?;
+        let tls = if uri.scheme_str() == Some("https") { Some(tls_config(ca)?) } else { None };
         Ok(ReceiverEndpoint { uri, port, proxy, tls })
     }
 
@@ -94,8 +95,10 @@ impl ReceiverEndpoint {
     }
 
     /// Sends the request and returns the start of the response body.
-    pub(super) async fn post(&self, post: ReceiverRequest) -> Result<String, SendError> {
-        timeout(REQUEST_TIMEOUT, self.send(Method::POST, post, read_response)).await.unwrap_or(Err(SendError::Timeout))
+    pub(super) async fn post(&self, request: ReceiverRequest) -> Result<String, SendError> {
+        timeout(REQUEST_TIMEOUT, self.send(Method::POST, request, read_response))
+            .await
+            .unwrap_or(Err(SendError::Timeout))
     }
 
     /// Sends the request as a GET and passes each line of the response to `on_line`, until the stream ends.
@@ -167,7 +170,10 @@ fn split_user_info(address: &str) -> Option<(&str, String)> {
 
 /// Parses an `http://` or `https://` URL into a URI without its [`BasicAuth`], and the port.
 pub(super) fn parse_url(text: &str) -> Result<(Uri, u16), SendError> {
-    let text = split_user_info(text).map_or_else(|| text.to_owned(), |(_, rest)| rest);
+    let text = match split_user_info(text) {
+        Some((_, rest)) => rest,
+        None => text.to_owned(),
+    };
     // A `/` in a password ends the authority, so the beginning of the password is taken for a port.
     let bad_port = if text.contains('@') { SendError::UnescapedPassword } else { SendError::InvalidPort };
     let uri: Uri = text.parse().map_err(|_| SendError::InvalidUrl)?;
@@ -179,9 +185,10 @@ pub(super) fn parse_url(text: &str) -> Result<(Uri, u16), SendError> {
         Some("https") => 443,
         _ => return Err(SendError::InvalidUrl),
     };
-    let port = match authority.strip_prefix(host) {
-        Some("" | ":") => default_port,
-        _ => uri.port_u16().filter(|port| *port != 0).ok_or(bad_port)?,
+    let port = match (authority.strip_prefix(host), uri.port_u16()) {
+        (Some("" | ":"), _) => default_port,
+        (_, None | Some(0)) => return Err(bad_port),
+        (_, Some(port)) => port,
     };
     Ok((uri, port))
 }

@@ -37,9 +37,11 @@ fn merge_group(group: &[NoticeBody]) -> Option<NoticeBody> {
     let names = group.iter().map(|notice| notice.cluster.as_str()).collect::<Vec<_>>().join(", ");
     let count = format!("{} clusters", group.len());
     let advice = if first.ends_thread() { "" } else { " Look first for what they share: power, network, storage." };
-    let texts = group.iter().map(|notice| notice.text.as_str());
-    let text =
-        [format!("{count}: {names}.{advice}").as_str()].into_iter().chain(texts).collect::<Vec<_>>().join("\n\n");
+    let mut text = format!("{count}: {names}.{advice}");
+    for notice in group {
+        text.push_str("\n\n");
+        text.push_str(&notice.text);
+    }
     Some(NoticeBody {
         // A receiver that accepted the last notification has accepted the earlier ones.
         key: last.key.clone(),
@@ -48,7 +50,7 @@ fn merge_group(group: &[NoticeBody]) -> Option<NoticeBody> {
         text: truncate_lines(&text, MAX_TEXT_BYTES),
         ack_token: join_tickets(group),
         // The ticket stays open while any of the outages is unacknowledged.
-        ack: first.ack.clone().filter(|_| group.iter().all(|notice| notice.ack.is_some())),
+        ack: if group.iter().all(|notice| notice.ack.is_some()) { first.ack.clone() } else { None },
         ..first.clone()
     })
 }

@@ -2,17 +2,17 @@
 //!
 //! - Every message is a [`NoticeBody`]. Its text is the headline of `defib status` (`text`).
 //! - `thread` decides which message is due, as a pure function of the earlier messages, the state, and the time.
-//! - Earlier messages are read from the journal, and events from its fold (`history`).
+//! - Earlier messages are read from the journal, and events from its replay (`history`).
 //! - A restart therefore neither repeats a message nor forgets an outage.
 //! - `outbox` writes a message to the journal, sends it to every receiver, and records each delivery.
 //! - Delivery is at least once: after a crash the rest is resent with the same key, which identifies duplicates.
-//! - Identical messages about several clusters are merged into one (`together`).
+//! - Identical messages about several clusters are merged into one (`merge`).
 //! - Each receiver type is one function from a message to a request, in its own file.
-//! - `http` sends all requests, and `answer` decides whether the message was accepted.
+//! - `http` sends all requests, and `response` decides whether the message was accepted.
 //! - `heartbeat` feeds a dead man's switch. It is sent only while the main loop and the journal work.
 //! - All of this runs on its own thread and reads from the hub. The main loop never waits for it.
 //! - Addresses and secrets are stored in files. They are read when needed, and never displayed.
-//! - An operator can acknowledge an outage (`seen`). That stops the reminders, and is itself a message.
+//! - An operator can acknowledge an outage (`acknowledge`). That stops the reminders, and is itself a message.
 //! - A thread and its alerts continue when their cluster is renamed, and end when it is no longer watched.
 
 pub mod acknowledge;
@@ -154,9 +154,9 @@ impl NotificationThreads {
             }
             return;
         }
-        let news = self.history.apply_and_prune(row, cluster, body);
+        let event = self.history.apply_and_prune(row, cluster, body);
         let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
-        thread.apply_record(body, news, to_monotonic(row.at_ms, now), to_monotonic(now.wall.0, now));
+        thread.apply_record(body, event, to_monotonic(row.at_ms, now), to_monotonic(now.wall.0, now));
     }
 
     /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.

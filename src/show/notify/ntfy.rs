@@ -48,6 +48,8 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, buttons: &[Value])
         // Since ntfy 2.16, a message with the same id replaces the earlier one. An id has up to 64 letters and digits.
         ("x-sequence-id", super::to_hex(digest(&SHA256, notice.key.as_bytes()).as_ref())),
     ];
-    headers.extend((!buttons.is_empty()).then(|| ("actions", json!(buttons).to_string())));
+    if !buttons.is_empty() {
+        headers.push(("actions", json!(buttons).to_string()));
+    }
     ReceiverRequest { headers, body: notice.text.clone(), ..ReceiverRequest::default() }
 }

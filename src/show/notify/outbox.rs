@@ -76,16 +76,21 @@ impl NotificationOutbox {
                 continue;
             }
             let (queue, queue_rx) = mpsc::channel(QUEUE_CAPACITY);
-            let pending = undelivered(rows, &receiver.name).map(|pending| group_for_receiver(receiver, pending));
-            // A new receiver only gets messages from now on.
-            cursors.extend(pending.is_none().then(|| delivery_record(&receiver.name, "", self.clock)));
-            for notice in pending.into_iter().flatten() {
-                let _ = queue.try_send(notice);
+            match undelivered(rows, &receiver.name) {
+                Some(pending) => {
+                    for notice in group_for_receiver(receiver, pending) {
+                        let _ = queue.try_send(notice);
+                    }
+                }
+                // A new receiver only gets messages from now on.
+                None => cursors.push(delivery_record(&receiver.name, "", self.clock)),
             }
-            let resends = receiver.kind == ReceiverKind::Alertmanager;
-            let open = open.iter().filter(|_| resends).map(|notice| (alert_key(notice), notice.clone()));
+            let mut open_alerts = BTreeMap::new();
+            if receiver.kind == ReceiverKind::Alertmanager {
+                open_alerts.extend(open.iter().map(|notice| (alert_key(notice), notice.clone())));
+            }
             let mut task = JoinSet::new();
-            task.spawn(delivery_loop(receiver.clone(), queue_rx, open.collect(), self.journal.clone(), self.clock));
+            task.spawn(delivery_loop(receiver.clone(), queue_rx, open_alerts, self.journal.clone(), self.clock));
             if receiver.seen_url_file.is_some() {
                 task.spawn(acknowledge::listen_for_acks(receiver.clone(), Arc::clone(hub)));
             }
@@ -157,14 +162,16 @@ fn undelivered(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
             RecordBody::Notice(notice) => pending.push(notice.clone()),
             RecordBody::Delivered(delivery) if delivery.receiver == receiver => {
                 known = true;
-                let accepted =
-                    pending.iter().position(|notice| notice.key == delivery.key).map_or(0, |index| index + 1);
-                pending.drain(..if delivery.key.is_empty() { pending.len() } else { accepted });
+                if delivery.key.is_empty() {
+                    pending.clear();
+                } else if let Some(index) = pending.iter().position(|notice| notice.key == delivery.key) {
+                    pending.drain(..=index);
+                }
             }
             _ => {}
         }
     }
-    known.then_some(pending)
+    if known { Some(pending) } else { None }
 }
 
 /// Identifies the alert of an outage, also after its cluster was renamed.
@@ -236,8 +243,9 @@ async fn send_with_retry(
             return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was refused");
         }
         // An HTML page or an error body means that nothing was delivered, so neither counts here.
-        unexpected_responses +=
-            u32::from(matches!(error, SendError::Unconfirmed { cause: ResponseError::UnexpectedBody(_), .. }));
+        if matches!(error, SendError::Unconfirmed { cause: ResponseError::UnexpectedBody(_), .. }) {
+            unexpected_responses += 1;
+        }
         if unexpected_responses == MAX_UNEXPECTED_RESPONSES {
             return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was not confirmed: given up");
         }

@@ -27,7 +27,9 @@ pub(super) fn build_requests(notice: &NoticeBody, link: Option<&str>, routing_ke
         _ if notice.critical => vec![trigger(), event("resolve", false)],
         _ => vec![trigger()],
     };
-    events.extend((notice.ack.is_some() && !notice.ends_thread()).then(|| event("acknowledge", notice.critical)));
+    if notice.ack.is_some() && !notice.ends_thread() {
+        events.push(event("acknowledge", notice.critical));
+    }
     events.iter().map(ReceiverRequest::json).collect()
 }
 

@@ -198,7 +198,9 @@ pub(super) async fn ack_topic_request(
     let origin = |url: &str| http::parse_url(url).map(|(uri, _)| (uri.scheme().cloned(), uri.authority().cloned()));
     let mut request = ReceiverRequest { path: "/json", ..ReceiverRequest::default() };
     // Send credentials only to their own server. A token in the query belongs to the button, and may be write-only.
-    if let Some(authorization) = authorization.filter(|_| origin(&topic).ok() == origin(&secrets.url).ok()) {
+    if let Some(authorization) = authorization
+        && origin(&topic).ok() == origin(&secrets.url).ok()
+    {
         topic.truncate(topic.find('?').unwrap_or(topic.len()));
         request.headers.push(("authorization", authorization));
     }
@@ -234,7 +236,8 @@ impl ReceiverSecrets {
 
     /// Returns the `Authorization` header value.
     fn authorization(&self, kind: ReceiverKind) -> Result<Option<String>, SendError> {
-        match (BasicAuth::from_url(&self.url), self.token.as_ref().filter(|_| has_bearer_token(kind))) {
+        let token = if has_bearer_token(kind) { self.token.as_ref() } else { None };
+        match (BasicAuth::from_url(&self.url), token) {
             (Some(_), Some(_)) => Err(SendError::PasswordAndToken),
             (Some(login), None) => Ok(Some(format!("Basic {}", login.encoded))),
             (None, token) => Ok(token.map(|token| format!("Bearer {token}"))),
@@ -262,7 +265,7 @@ impl ReceiverSecrets {
             })?;
             last_body = self.redact(&response);
             if let Some(cause) = check_response(receiver.kind, &response)
-                .filter(|_| ResponseError::tolerated(receiver.kind, &response).is_none())
+                && ResponseError::tolerated(receiver.kind, &response).is_none()
             {
                 return Err(SendError::Unconfirmed { cause, body: last_body });
             }
@@ -307,14 +310,21 @@ pub fn validate_program(program: &Path) -> Option<SendError> {
         1 => std::env::split_paths(&path_var).any(|dir| is_executable(&dir.join(program))),
         _ => is_executable(program),
     };
-    (!found).then(|| SendError::SpawnFailed(format!("{} is not found, or is not executable", program.display())))
+    if found {
+        return None;
+    }
+    Some(SendError::SpawnFailed(format!("{} is not found, or is not executable", program.display())))
 }
 
 /// Returns the error in a receiver's URL, if any. Sends nothing.
 pub fn validate_url(receiver: &ReceiverConfig, address: &str) -> Option<SendError> {
     let has_both =
         BasicAuth::from_url(address).is_some() && receiver.token_file.is_some() && has_bearer_token(receiver.kind);
-    http::parse_url(address).err().or_else(|| has_both.then_some(SendError::PasswordAndToken))
+    match http::parse_url(address) {
+        Err(error) => Some(error),
+        Ok(_) if has_both => Some(SendError::PasswordAndToken),
+        Ok(_) => None,
+    }
 }
 
 /// Returns the error in the URL of ntfy's acknowledgement topic, if any. Sends nothing.
@@ -325,7 +335,7 @@ pub fn validate_ack_topic(address: &str) -> Option<SendError> {
 /// Returns an error if the proxy applies to `address` but is unsupported.
 pub fn validate_proxy(address: &str) -> Option<SendError> {
     let (uri, _) = http::parse_url(address).ok()?;
-    ProxySettings::from_env().is_unsupported_for(&uri).then_some(SendError::UnsupportedProxy)
+    if ProxySettings::from_env().is_unsupported_for(&uri) { Some(SendError::UnsupportedProxy) } else { None }
 }
 
 /// Returns the error in a CA file, if any.

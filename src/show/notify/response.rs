@@ -36,8 +36,12 @@ impl ResponseError {
     /// Returns the error for a response that still counts as delivered and only logs a warning. Servers that emulate
     /// Alertmanager or ntfy may return a plain `ok`.
     pub fn tolerated(kind: ReceiverKind, body: &str) -> Option<ResponseError> {
-        let has_clones = matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Ntfy);
-        (has_clones && body.trim().eq_ignore_ascii_case("ok")).then_some(ResponseError::UnexpectedBody(kind))
+        let is_emulated = matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Ntfy);
+        if is_emulated && body.trim().eq_ignore_ascii_case("ok") {
+            Some(ResponseError::UnexpectedBody(kind))
+        } else {
+            None
+        }
     }
 }
 
@@ -50,7 +54,7 @@ pub(super) fn check_response(kind: ReceiverKind, body: &str) -> Option<ResponseE
     let is_login = is_page && lowercase.replace(['"', '\''], "").contains("type=password");
     match kind {
         _ if json.as_ref().is_some_and(reports_error) => Some(ResponseError::ErrorBody),
-        ReceiverKind::Webhook | ReceiverKind::Command => is_login.then_some(ResponseError::HtmlPage),
+        ReceiverKind::Webhook | ReceiverKind::Command if !is_login => None,
         _ if is_page => Some(ResponseError::HtmlPage),
         // The body of a slow response may be truncated.
         ReceiverKind::Ntfy | ReceiverKind::Discord if body.starts_with('{') && body.contains("\"id\"") => None,
@@ -60,7 +64,8 @@ pub(super) fn check_response(kind: ReceiverKind, body: &str) -> Option<ResponseE
         ReceiverKind::Slack | ReceiverKind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
         ReceiverKind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
         ReceiverKind::Heartbeat => {
-            body.strip_prefix("OK")?.trim_start().starts_with('(').then_some(ResponseError::PingDropped)
+            let remark = body.strip_prefix("OK")?.trim_start();
+            if remark.starts_with('(') { Some(ResponseError::PingDropped) } else { None }
         }
         _ => Some(ResponseError::UnexpectedBody(kind)),
     }

@@ -24,7 +24,7 @@ pub(super) fn base_url(address: &str) -> String {
 pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>, chat: &str) -> ReceiverRequest {
     let anchor = |url: &str, text: &str| format!("<a href=\"{}\">{}</a>", escape_html(url), escape_html(text));
     let span = |span: TextSpan<'_>| match span {
-        TextSpan::Plain(text) => text.split(' ').map(word).collect::<Vec<_>>().join(" "),
+        TextSpan::Plain(text) => text.split(' ').map(format_word).collect::<Vec<_>>().join(" "),
         TextSpan::Code(text) => code_tag(text),
         TextSpan::Link(url) => anchor(&href(url), url),
     };
@@ -45,7 +45,8 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
     ReceiverRequest { path: SEND_MESSAGE_PATH, ..ReceiverRequest::json(&message) }
 }
 
-fn word(word: &str) -> String {
+/// Escapes a word, and marks it as code if Telegram would turn it into a link.
+fn format_word(word: &str) -> String {
     let inner = word.trim_end_matches(['.', ',', ':', ';', ')']);
     let is_number = inner.trim_start_matches('(').parse::<f64>().is_ok();
     if inner.contains(['@', '/', '#', '.']) && !is_number {

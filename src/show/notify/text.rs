@@ -21,26 +21,38 @@ const MAX_FOOTER_LINE_BYTES: usize = 400;
 const MAX_BACKTICKS: usize = 12;
 const RUNBOOK_PREFIX: &str = "Runbook: ";
 
-/// Renders the notification text for `state`. The last argument holds lines about actions and their results.
+/// Renders the notification text for `state`. `updates` holds lines about actions and their results.
 pub(super) fn render(state: &ClusterStateJson, ack: Option<&NoticeAck>, updates: &str) -> String {
     let headline = &state.headline;
     let unhealthy = headline.state != HealthLevel::Healthy;
-    let mut lines: Vec<String> = state.simulated.then(|| SIMULATION_NOTICE.to_owned()).into_iter().collect();
+    let mut lines = Vec::new();
+    if state.simulated {
+        lines.push(SIMULATION_NOTICE.to_owned());
+    }
     lines.push(defang(&state.status_line()));
-    lines.extend(ack.map(|ack| {
-        format!("Seen: by {} at {}. Reminders have stopped.", ack.name, wall_clock::format_time(ack.at_ms))
-    }));
+    if let Some(ack) = ack {
+        lines.push(format!("Seen: by {} at {}. Reminders have stopped.", ack.name, wall_clock::format_time(ack.at_ms)));
+    }
     lines.extend(headline.affected.iter().map(|affected| format!("Affected: {affected}")));
     lines.extend(state.cause_summary().map(|cause| format!("Why: {}", defang(&cause))));
     lines.extend(headline.next_steps.iter().map(|step| format!("You: {step}")));
     lines.extend(headline.other_problems.iter().map(|also| format!("Also: {}", defang(also))));
-    lines.extend(unhealthy.then(|| format!("defib: {}", defang(&headline.activity))));
+    if unhealthy {
+        lines.push(format!("defib: {}", defang(&headline.activity)));
+    }
     lines.extend(updates.lines().map(defang));
     lines.extend(headline.recent_changes.iter().map(|changed| format!("Changed: {}", defang(changed))));
-    let owner = headline.owner.iter().map(|owner| format!("Owner: {owner}"));
-    let footer =
-        owner.chain(headline.runbook.iter().map(|runbook| format!("{RUNBOOK_PREFIX}{runbook}"))).filter(|_| unhealthy);
-    let footer: String = footer.map(|line| format!("\n{}", single_line(&line, MAX_FOOTER_LINE_BYTES))).collect();
+    let mut footer = Vec::new();
+    if unhealthy {
+        if let Some(owner) = &headline.owner {
+            footer.push(format!("Owner: {owner}"));
+        }
+        if let Some(runbook) = &headline.runbook {
+            footer.push(format!("{RUNBOOK_PREFIX}{runbook}"));
+        }
+    }
+    let footer: String =
+        footer.into_iter().map(|line| format!("\n{}", single_line(&line, MAX_FOOTER_LINE_BYTES))).collect();
     let lines: Vec<String> = lines.iter().map(|line| single_line(line, MAX_LINE_BYTES)).collect();
     truncate_lines(&lines.join("\n"), MAX_TEXT_BYTES - footer.len()) + &footer
 }
@@ -140,12 +152,14 @@ pub(super) fn href(link: &str) -> String {
 
 /// Splits one line of a notification into spans.
 pub(super) fn parse_spans(line: &str) -> Vec<TextSpan<'_>> {
-    let is_link = |text: &&str| {
+    let is_link = |text: &str| {
         // A URL with `…` was truncated.
         let is_plain = |ch: char| !(ch.is_whitespace() || ch.is_control() || "<>\"`…".contains(ch));
         ["https://", "http://"].iter().any(|scheme| text.starts_with(scheme)) && text.chars().all(is_plain)
     };
-    if let Some(link) = line.strip_prefix(RUNBOOK_PREFIX).filter(is_link) {
+    if let Some(link) = line.strip_prefix(RUNBOOK_PREFIX)
+        && is_link(link)
+    {
         return vec![TextSpan::Plain(RUNBOOK_PREFIX), TextSpan::Link(link)];
     }
     let backticks = line.matches('`').count();

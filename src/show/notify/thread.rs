@@ -69,7 +69,7 @@ pub struct NotificationThread {
 }
 
 impl NotificationThread {
-    /// Applies a journal record written at `at`. `update` is what the history fold derived from the record.
+    /// Applies a journal record written at `at`. `update` is what the history replay derived from the record.
     pub fn apply_record(&mut self, body: &RecordBody, update: Option<NotableEvent>, at: MonotonicMs, now: MonotonicMs) {
         let event = match (body, update) {
             (RecordBody::Notice(notice), _) => return self.record_sent(at, notice),
@@ -91,7 +91,8 @@ impl NotificationThread {
 
     /// Returns the latest notification, unless the thread is resolved.
     pub(super) fn open_notice(&self) -> Option<&NoticeBody> {
-        self.last.as_ref().map(|(_, notice)| notice).filter(|notice| !notice.ends_thread())
+        let (_, notice) = self.last.as_ref()?;
+        if notice.ends_thread() { None } else { Some(notice) }
     }
 
     /// Continues the thread under the cluster's new name.
@@ -149,8 +150,16 @@ impl NotificationThread {
         if self.root_cause.0 != root {
             self.root_cause = (root, at);
         }
-        let due_soon = || self.due_event(state, at + GROUP_WINDOW).filter(|event| group_events.contains(event));
-        let event = self.due_event(state, at).or_else(due_soon)?;
+        let event = match self.due_event(state, at) {
+            Some(event) => event,
+            None => {
+                let due_soon = self.due_event(state, at + GROUP_WINDOW)?;
+                if !group_events.contains(&due_soon) {
+                    return None;
+                }
+                due_soon
+            }
+        };
         let notice = self.build_notice(event, state, at, now.wall);
         self.record_sent(at, &notice);
         Some(notice)
@@ -161,8 +170,43 @@ impl NotificationThread {
         let open = self.open_notice();
         let reported =
             open.and_then(|notice| HealthLevel::from_name(&notice.state)).map_or(HealthLevel::Healthy, paging_level);
+        let (level_event, delay) = self.event_and_delay(level, reported);
+        let is_stable = now - since >= delay;
+        let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage);
+        let unacknowledged = open.is_some_and(|notice| notice.ack.is_none());
+
+        let mut due = Vec::new();
+        if is_stable && reported != level && level_event != NoticeEvent::Recovered {
+            due.push(level_event);
+        }
+        if let Some(event) = self.due_update(now) {
+            due.push(event);
+        }
+        if self.has_new_proposal(state) {
+            due.push(NoticeEvent::Proposed);
+        }
+        if unhealthy && self.is_cause_change_due(now) {
+            due.push(NoticeEvent::Cause);
+        }
+        // A new outage gets its own notification, which needs a new acknowledgement.
+        let is_new_outage = level == HealthLevel::Outage && reported != level;
+        if unacknowledged && state.acknowledgement.is_some() && !is_new_outage {
+            due.push(NoticeEvent::Acknowledged);
+        }
+        if unhealthy && unacknowledged && self.is_reminder_due(now) {
+            due.push(NoticeEvent::Reminder);
+        }
+        // Actions are reported before the recovery, or together with it.
+        if due.is_empty() && is_stable && level_event == NoticeEvent::Recovered && open.is_some() {
+            return Some(NoticeEvent::Recovered);
+        }
+        due.into_iter().max()
+    }
+
+    /// Returns the event that reports a change from `reported` to `level`, and how long `level` must last first.
+    fn event_and_delay(&self, level: HealthLevel, reported: HealthLevel) -> (NoticeEvent, MonotonicMs) {
         let with_backoff = |base: MonotonicMs| base << (2 * self.deteriorations.saturating_sub(1)).min(6);
-        let (event, delay) = match level {
+        match level {
             HealthLevel::Healthy | HealthLevel::Risk => (NoticeEvent::Recovered, with_backoff(RECOVERY_DELAY)),
             HealthLevel::Outage => (NoticeEvent::Outage, OUTAGE_DELAY),
             HealthLevel::Degraded if reported == HealthLevel::Outage => {
@@ -170,56 +214,54 @@ impl NotificationThread {
             }
             HealthLevel::Degraded => (NoticeEvent::Degraded, with_backoff(DEGRADED_DELAY)),
             HealthLevel::Unknown => (NoticeEvent::Unverifiable, with_backoff(UNKNOWN_DELAY)),
-        };
-        let is_stable = now - since >= delay;
-        let changed = (is_stable && reported != level && event != NoticeEvent::Recovered).then_some(event);
+        }
+    }
 
-        let proposal = state.proposal.as_ref().map(|proposal| &proposal.run);
-        let proposed =
-            proposal.is_some() && self.last.as_ref().is_none_or(|(_, last)| last.proposal.as_ref() != proposal);
-        let (root, root_since) = &self.root_cause;
-        let cause_differs =
-            |notice: &NoticeBody| root.is_some() && notice.root != *root && now - root_since >= CAUSE_CHANGE_DELAY;
-        let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage);
-        let cause = unhealthy && self.cause_changes < MAX_CAUSE_CHANGES && open.is_some_and(cause_differs);
-        let reminder_due = |(at, _): &(MonotonicMs, NoticeBody)| {
-            now - at >= (at - self.started_at).clamp(MIN_REMINDER_INTERVAL, MAX_REMINDER_INTERVAL)
-        };
-        let unacknowledged = open.is_some_and(|notice| notice.ack.is_none());
-        // A new outage gets its own notification, which needs a new acknowledgement.
-        let acknowledged =
-            unacknowledged && state.acknowledgement.is_some() && (level != HealthLevel::Outage || reported == level);
-        let remind = unhealthy && unacknowledged && self.last.as_ref().is_some_and(reminder_due);
-        let sent_recently =
-            self.last.as_ref().is_some_and(|(at, _)| now - at < ACTION_REPORT_DELAY << self.action_reports.min(6));
-        let update_event = self
-            .pending_updates
-            .as_ref()
-            .map(|(event, _)| *event)
-            .filter(|event| *event != NoticeEvent::Acted || !sent_recently);
-        let reasons = [
-            changed,
-            update_event,
-            proposed.then_some(NoticeEvent::Proposed),
-            cause.then_some(NoticeEvent::Cause),
-            acknowledged.then_some(NoticeEvent::Acknowledged),
-            remind.then_some(NoticeEvent::Reminder),
-        ];
-        // Actions are reported before the recovery, or together with it.
-        let recovered = is_stable && event == NoticeEvent::Recovered && open.is_some();
-        reasons.into_iter().flatten().max().or(recovered.then_some(NoticeEvent::Recovered))
+    /// Returns the event of the unreported updates. Actions alone wait if a notification was sent recently.
+    fn due_update(&self, now: MonotonicMs) -> Option<NoticeEvent> {
+        let (event, _) = self.pending_updates.as_ref()?;
+        let delay = ACTION_REPORT_DELAY << self.action_reports.min(6);
+        let sent_recently = self.last.as_ref().is_some_and(|(at, _)| now - at < delay);
+        if *event == NoticeEvent::Acted && sent_recently { None } else { Some(*event) }
+    }
+
+    fn has_new_proposal(&self, state: &ClusterStateJson) -> bool {
+        let Some(proposal) = &state.proposal else { return false };
+        self.last.as_ref().is_none_or(|(_, last)| last.proposal.as_ref() != Some(&proposal.run))
+    }
+
+    fn is_cause_change_due(&self, now: MonotonicMs) -> bool {
+        let Some(notice) = self.open_notice() else { return false };
+        let (root, since) = &self.root_cause;
+        let has_changed = root.is_some() && notice.root != *root;
+        has_changed && now - since >= CAUSE_CHANGE_DELAY && self.cause_changes < MAX_CAUSE_CHANGES
+    }
+
+    fn is_reminder_due(&self, now: MonotonicMs) -> bool {
+        let Some((sent_at, _)) = &self.last else { return false };
+        now - sent_at >= (sent_at - self.started_at).clamp(MIN_REMINDER_INTERVAL, MAX_REMINDER_INTERVAL)
+    }
+
+    /// Returns the latest notification, if one sent at `at` would continue its thread.
+    fn continued_notice(&self, at: MonotonicMs) -> Option<&NoticeBody> {
+        let (sent_at, notice) = self.last.as_ref()?;
+        if notice.ends_thread() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
     }
 
     fn build_notice(&self, event: NoticeEvent, state: &ClusterStateJson, at: MonotonicMs, wall: UnixMs) -> NoticeBody {
-        let continues =
-            |(last, notice): &&(MonotonicMs, NoticeBody)| !notice.ends_thread() || at - last <= THREAD_REOPEN_WINDOW;
-        let previous = self.last.as_ref().filter(continues).map(|(_, notice)| notice);
-        let incident = state.incidents.iter().find(|chain| Some(&chain.root) == state.root.as_ref());
-        let incident_id = || incident.map_or_else(|| "unknown".to_owned(), |chain| chain.incident.clone());
-        let thread = previous.map_or_else(incident_id, |notice| notice.thread.clone());
+        let previous = self.continued_notice(at);
+        let incident = state.incidents.iter().find(|incident| Some(&incident.root) == state.root.as_ref());
+        let thread = match (previous, incident) {
+            (Some(notice), _) => notice.thread.clone(),
+            (None, Some(incident)) => incident.incident.clone(),
+            (None, None) => "unknown".to_owned(),
+        };
         let since_ms = previous.map(|notice| notice.since_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.outage.as_ref();
-        let ongoing_since_ms = outage.filter(|outage| outage.ended_ms.is_none()).map(|outage| outage.began_ms);
+        let ongoing_since_ms = match outage {
+            Some(outage) if outage.ended_ms.is_none() => Some(outage.began_ms),
+            _ => None,
+        };
         let outage_since_ms = self.open_notice().and_then(|open| open.outage_since_ms).or(ongoing_since_ms);
         let proposal = state.proposal.as_ref().map(|proposal| proposal.run.clone());
         let between = |from_ms: i64, until_ms: i64| HumanDuration(UnixMs(until_ms).since(UnixMs(from_ms)));
@@ -240,9 +282,9 @@ impl NotificationThread {
             NoticeEvent::Failed => ", what defib did has not helped".to_owned(),
             NoticeEvent::Proposed => format!(", {} waits for your approval", proposal.as_deref().unwrap_or("a run")),
             NoticeEvent::NeedsOperator => ", an operator is needed".to_owned(),
-            NoticeEvent::Recovered => match outage_since_ms.zip(outage.and_then(|outage| outage.ended_ms)) {
-                Some((began, ended)) => format!(", recovered after an outage of {}", between(began, ended)),
-                None => format!(", recovered after {}", between(since_ms, level_since_ms)),
+            NoticeEvent::Recovered => match (outage_since_ms, outage.and_then(|outage| outage.ended_ms)) {
+                (Some(began), Some(ended)) => format!(", recovered after an outage of {}", between(began, ended)),
+                _ => format!(", recovered after {}", between(since_ms, level_since_ms)),
             },
         };
         let summary = format!("{}{suffix}", state.headline.state.title());
@@ -250,6 +292,11 @@ impl NotificationThread {
         // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
         let (rehearsal, run) = if state.simulated { ("REHEARSAL ", state.process.as_str()) } else { ("", "") };
         let renamed_from = self.open_notice().and_then(|open| open.renamed_from.clone());
+        let shown_ack = if event == NoticeEvent::Recovered { None } else { ack.as_ref() };
+        let ack_token = match same_ticket {
+            Some(open) => open.ack_token.clone(),
+            None => acknowledge::new_ticket(wall.0, &summary),
+        };
         NoticeBody {
             key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
             event,
@@ -263,11 +310,10 @@ impl NotificationThread {
             root: self.root_cause.0.clone(),
             proposal,
             title: format!("{rehearsal}{}: {summary}", state.cluster),
-            text: text::render(state, ack.as_ref().filter(|_| event != NoticeEvent::Recovered), updates),
+            text: text::render(state, shown_ack, updates),
             other_clusters: BTreeMap::new(),
             critical,
-            ack_token: same_ticket
-                .map_or_else(|| acknowledge::new_ticket(wall.0, &summary), |open| open.ack_token.clone()),
+            ack_token,
             ack,
         }
     }
@@ -275,7 +321,10 @@ impl NotificationThread {
     fn record_sent(&mut self, at: MonotonicMs, notice: &NoticeBody) {
         let opens = self.open_notice().is_none();
         if self.last.as_ref().is_none_or(|(_, last)| last.since_ms != notice.since_ms) {
-            (self.started_at, self.deteriorations, self.cause_changes, self.action_reports) = (at, 0, 0, 0);
+            self.started_at = at;
+            self.deteriorations = 0;
+            self.cause_changes = 0;
+            self.action_reports = 0;
         }
         self.deteriorations +=
             u32::from(opens || matches!(notice.event, NoticeEvent::Outage | NoticeEvent::Unverifiable));

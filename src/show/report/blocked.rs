@@ -9,9 +9,12 @@ type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
 pub fn lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
     let entries: Vec<BlockedEntry<'_>> = entries.collect();
     let primary = display_blockers(&entries.iter().map(|(.., all_blockers)| *all_blockers).collect::<Vec<_>>());
-    let by_blocker = entries.iter().zip(primary);
-    let by_blocker =
-        by_blocker.filter_map(|((playbook, node, _), blocker)| Some((blocker?.text.as_str(), (*playbook, *node))));
+    let mut by_blocker = Vec::new();
+    for ((playbook, node, _), blocker) in entries.iter().zip(primary) {
+        if let Some(blocker) = blocker {
+            by_blocker.push((blocker.text.as_str(), (*playbook, *node)));
+        }
+    }
     let render = |(text, plans): (&str, Vec<(&str, &str)>)| {
         let plans: Vec<String> = group_by_key(plans.into_iter())
             .iter()
@@ -19,7 +22,7 @@ pub fn lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> 
             .collect();
         format!("{}: {text}", plans.join(", "))
     };
-    group_by_key(by_blocker).into_iter().map(render).collect()
+    group_by_key(by_blocker.into_iter()).into_iter().map(render).collect()
 }
 
 /// A playbook with everything that blocks it.
@@ -55,9 +58,10 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
 
 /// Renders [`group_by_playbook`] as lines.
 pub fn lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
-    let lines = |blocked: BlockedPlaybook<'_>| {
-        let first = format!("  {} {}", blocked.playbook, blocked.nodes.join(" "));
-        [first].into_iter().chain(blocked.reasons.into_iter().map(|reason| format!("    ✗ {reason}")))
-    };
-    group_by_playbook(entries).into_iter().flat_map(lines).collect()
+    let mut lines = Vec::new();
+    for blocked in group_by_playbook(entries) {
+        lines.push(format!("  {} {}", blocked.playbook, blocked.nodes.join(" ")));
+        lines.extend(blocked.reasons.iter().map(|reason| format!("    ✗ {reason}")));
+    }
+    lines
 }

@@ -106,7 +106,7 @@ pub fn read_incident_records(
 ) -> Result<IncidentRecords, JournalError> {
     // The first row of an incident is written seconds after its first finding.
     let from_ms = incident.first_ms - LOOKBACK_MS - 60_000;
-    let until_ms = incident.closed.then_some(incident.last_ms + TRAILING_WINDOW_MS);
+    let until_ms = if incident.closed { Some(incident.last_ms + TRAILING_WINDOW_MS) } else { None };
     let filter =
         RecordFilter { cluster: Some(&incident.cluster), include_process_records: true, ..RecordFilter::default() };
     let recent = reader.query_records(MAX_ROWS, &RecordFilter { since: Some((from_ms, &[])), until_ms, ..filter })?;

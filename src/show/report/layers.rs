@@ -23,8 +23,8 @@ pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
     let worst = status.findings.iter().filter(|finding| finding.layer == layer);
     let worst = worst.filter_map(|finding| finding_level(status, finding)).max();
     let unknown = status.unknown.iter().any(|unknown| unknown.layer == layer && unknown.makes_layer_unknown());
-    let unknown = unknown.then_some(HealthLevel::Unknown);
-    worst.max(unknown).unwrap_or(HealthLevel::Healthy)
+    let floor = if unknown { HealthLevel::Unknown } else { HealthLevel::Healthy };
+    worst.unwrap_or(HealthLevel::Healthy).max(floor)
 }
 
 /// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.

@@ -32,7 +32,7 @@ pub fn from_body(body: &RecordBody) -> Option<RecordLine> {
         RecordBody::Layers(_) | RecordBody::State(_) | RecordBody::Delivered(_) | RecordBody::Successors(_) => {
             return None;
         }
-        RecordBody::Start(record) => ("start", start(record)),
+        RecordBody::Start(record) => ("start", describe_start(record)),
         RecordBody::Reload(ReloadBody { requested_by: by, file, changes, refused: false, .. }) => {
             ("reload", format!("{by} loaded {file}: {}", changes.join("; ")))
         }
@@ -61,21 +61,24 @@ pub fn from_body(body: &RecordBody) -> Option<RecordLine> {
         RecordBody::Announced(record) => {
             ("announced", format!("{} {} on {}: {}", record.run, record.playbook, record.node, record.text))
         }
-        RecordBody::Decision(record) => ("decision", decision(record)),
+        RecordBody::Decision(record) => ("decision", describe_decision(record)),
         RecordBody::Outcome(record) => {
             ("acted", format!("{} {}: {}: {}", record.run, record.action, record.outcome, record.text))
         }
         RecordBody::Run(record) => ("run", format!("{} {}: {}", record.run, record.state, record.text)),
-        RecordBody::Harm(HarmBody { run, playbook, node, text, ack_command: acknowledged_by, .. }) => {
-            let next = format!("defib does nothing more here until a person has looked, then: {acknowledged_by}");
+        RecordBody::Harm(HarmBody { run, playbook, node, text, ack_command, .. }) => {
+            let next = format!("defib does nothing more here until a person has looked, then: {ack_command}");
             ("harm", format!("after {run} ({playbook} on {node}): {text}; {next}"))
         }
-        RecordBody::Command(record) => ("command", command(record)),
+        RecordBody::Command(record) => ("command", describe_command(record)),
         RecordBody::Changed(record) => ("changed", record.text.clone()),
         RecordBody::Route(record) => ("route", record.text.clone()),
         RecordBody::Notice(record) => ("notice", record.title.clone()),
         RecordBody::Other { kind, body } => {
-            let text = body.get("text").and_then(Value::as_str).map_or_else(|| body.to_string(), str::to_owned);
+            let text = match body.get("text").and_then(Value::as_str) {
+                Some(text) => text.to_owned(),
+                None => body.to_string(),
+            };
             return Some(RecordLine { label: Cow::Owned(kind.clone()), text });
         }
     };
@@ -83,7 +86,7 @@ pub fn from_body(body: &RecordBody) -> Option<RecordLine> {
 }
 
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
-fn start(start: &StartBody) -> String {
+fn describe_start(start: &StartBody) -> String {
     let watched = match start.clusters.join(", ") {
         clusters if clusters.is_empty() => String::new(),
         clusters => format!(" {clusters}"),
@@ -91,9 +94,8 @@ fn start(start: &StartBody) -> String {
     let simulated = if start.model { " a MODEL:" } else { "" };
     let mut text = format!("defib {} watches{simulated}{watched} in mode {}", start.version, start.mode);
     if let Some(allowed) = &start.allowed_playbooks {
-        let label = |playbook: &String| match start.unproven.contains(playbook) {
-            true => format!("{playbook} (UNPROVEN)"),
-            false => playbook.clone(),
+        let label = |playbook: &String| {
+            if start.unproven.contains(playbook) { format!("{playbook} (UNPROVEN)") } else { playbook.clone() }
         };
         let allowed = allowed.iter().map(label).collect::<Vec<_>>().join(", ");
         text.push_str(&format!("; allowed: {}", if allowed.is_empty() { "nothing" } else { &allowed }));
@@ -103,13 +105,14 @@ fn start(start: &StartBody) -> String {
             text.push_str(&format!("; {label} {value}"));
         }
     }
-    for (ids, label) in [
+    let unfinished = [
         (&start.interrupted, "steps that were under way when the last process ended (they count as used)"),
         (
             &start.unfinished_runs,
             "runs that had not ended when the last process did (whether they helped is not known)",
         ),
-    ] {
+    ];
+    for (ids, label) in unfinished {
         if !ids.is_empty() {
             text.push_str(&format!("; {label}: {}", ids.join(", ")));
         }
@@ -121,7 +124,7 @@ fn start(start: &StartBody) -> String {
 }
 
 /// Shows only the number of checks: the record has each check with its values.
-fn decision(decision: &DecisionBody) -> String {
+fn describe_decision(decision: &DecisionBody) -> String {
     let DecisionBody { run, incident, playbook, node, operator: by, unproven, passed_checks: passed } = decision;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
     let by = by.as_ref().map_or(String::new(), |by| format!(", asked for by {by}"));
@@ -130,7 +133,7 @@ fn decision(decision: &DecisionBody) -> String {
 }
 
 /// Who gave which command.
-fn command(command: &CommandBody) -> String {
+fn describe_command(command: &CommandBody) -> String {
     let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
     let by = &command.operator;
     let target = format!("{} on {}", or_empty(&command.playbook), or_empty(&command.node));

@@ -47,8 +47,8 @@ fn longest_affected(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&s
     durations.into_iter().max_by_key(|((level, _), (ms, _))| (*level, *ms)).map(|((_, text), (_, seq))| (text, seq))
 }
 
-/// Whether `finding` is the cause of `other`, when an incident had each as its root cause. `other` is the outage that
-/// users notice, and `finding` is a loss in a lower layer. `other` was the root cause only until `finding` was
+/// Whether `finding` is the cause of `symptom`, when an incident had each as its root cause. `symptom` is the outage
+/// that users notice, and `finding` is a loss in a lower layer. `symptom` was the root cause only until `finding` was
 /// confirmed.
 pub fn is_underlying_cause(finding: &str, symptom: &str) -> bool {
     let (Some(cause), Some(effect)) = (diagnosis::find_rule(finding), diagnosis::find_rule(symptom)) else {

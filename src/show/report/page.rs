@@ -69,18 +69,20 @@ impl TerminalPage {
         self.parts.push(PagePart::ShrinkLast(vec![Vec::new(), lines]));
     }
 
-    /// Adds a text that is cut down to as few as `min_lines` lines if nothing else can be removed.
-    pub(crate) fn push_truncatable(&mut self, text: &str, indent: usize, min_lines: usize) {
+    /// Adds a text that loses lines, down to none, if nothing else can be removed.
+    pub(crate) fn push_truncatable(&mut self, text: &str, indent: usize) {
         let narrow = wrap(text, indent, COLUMNS - 2);
         let truncate = |count: usize| {
             let mut lines = narrow[..count].to_vec();
-            lines.last_mut().into_iter().for_each(|last| last.push_str(" …"));
+            if let Some(last) = lines.last_mut() {
+                last.push_str(" …");
+            }
             lines
         };
         let full = wrap(text, indent, COLUMNS);
-        self.parts.push(PagePart::ShrinkLast(
-            (min_lines..full.len().min(narrow.len())).map(truncate).chain([full]).collect(),
-        ));
+        let mut forms: Vec<Vec<String>> = (0..full.len().min(narrow.len())).map(truncate).collect();
+        forms.push(full);
+        self.parts.push(PagePart::ShrinkLast(forms));
     }
 
     /// Adds a text that is replaced by its `short` form if nothing else can go.
@@ -147,12 +149,16 @@ impl TerminalPage {
 
     /// Removes the last entry from the lists of this kind. Returns `false` if they are all empty.
     fn remove_entry(&mut self, truncate_last: bool) -> bool {
-        self.parts.iter_mut().rev().any(|part| match part {
-            PagePart::List(list) if list.truncate_last == truncate_last => {
-                list.entries.pop().map(|_| list.omitted += 1).is_some()
+        for part in self.parts.iter_mut().rev() {
+            if let PagePart::List(list) = part
+                && list.truncate_last == truncate_last
+                && list.entries.pop().is_some()
+            {
+                list.omitted += 1;
+                return true;
             }
-            _ => false,
-        })
+        }
+        false
     }
 
     /// Shortens the page by one step. Returns `false` if only the `truncate_last` lists could still be shortened.
@@ -261,8 +267,11 @@ fn wrap_command(command: &str, indent: usize, columns: usize) -> Vec<String> {
     let room = columns.saturating_sub(margin.len() + 2).max(1);
     let mut quote = None;
     let is_separator = |ch: char| {
-        quote =
-            if matches!(ch, '\'' | '"') && quote.is_none_or(|open| open == ch) { quote.xor(Some(ch)) } else { quote };
+        match quote {
+            None if matches!(ch, '\'' | '"') => quote = Some(ch),
+            Some(open) if open == ch => quote = None,
+            _ => {}
+        }
         ch == ' ' && quote.is_none()
     };
     let start = command.len() - command.trim_start().len();
@@ -286,8 +295,8 @@ fn wrap_command(command: &str, indent: usize, columns: usize) -> Vec<String> {
 /// Whether `at` is inside a command in backticks. External text may contain backticks too, so the span is limited.
 fn in_command(text: &str, at: usize) -> bool {
     let (before, after) = text.split_at(at);
-    let start = before.rfind('`').filter(|_| before.matches('`').count() % 2 == 1);
-    start.zip(after.find('`')).is_some_and(|(start, end)| at - start + end < MAX_COMMAND_BYTES)
+    let (Some(start), Some(end)) = (before.rfind('`'), after.find('`')) else { return false };
+    before.matches('`').count() % 2 == 1 && at - start + end < MAX_COMMAND_BYTES
 }
 
 #[cfg(test)]

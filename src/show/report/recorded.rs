@@ -1,4 +1,4 @@
-//! The journal's `state` rows: what `status` showed, written when it changes. `past` reads them.
+//! The journal's `state` rows: what `status` showed, written when it changes. `history` reads them.
 //!
 //! Findings alone do not determine the state: no other record says what was unknown, when an intermittent finding was
 //! present, or which incident was the worst. A change of metrics alone is not recorded.
@@ -49,12 +49,8 @@ struct LastRecorded {
 impl StateRecorder {
     /// Notes a cluster's new status.
     pub fn observe(&mut self, cluster: &str, status: &ClusterStatus) {
-        if self
-            .clusters
-            .get(cluster)
-            .and_then(|last| last.status.as_ref())
-            .is_some_and(|last| renders_same(last, status))
-        {
+        let previous = self.clusters.get(cluster).and_then(|last| last.status.as_ref());
+        if previous.is_some_and(|previous| renders_same(previous, status)) {
             return;
         }
         let status = ClusterStatus { limits: Default::default(), ..status.clone() };
@@ -88,7 +84,8 @@ impl StateRecorder {
             let Some(watched) = config.clusters.iter().find(|cluster| cluster.name == *name) else { return false };
             let row = state_record(watched.text_context(config.mode), status);
             if written.as_ref() != Some(&row) {
-                (*written, *virtual_time) = (Some(row.clone()), now.mono.max(*virtual_time) + ROW_INTERVAL);
+                *written = Some(row.clone());
+                *virtual_time = now.mono.max(*virtual_time) + ROW_INTERVAL;
                 rows.push(NewRecord {
                     at_ms: now.wall.0,
                     cluster: name.clone(),
@@ -149,12 +146,11 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
             .flat_map(|plan| plan.check_results.blockers.iter().map(move |blocker| (plan, blocker)));
         // The time at which a blocker expires counts as a metric.
         pairs.map(|(plan, blocker)| {
-            (
-                &plan.playbook,
-                &plan.node,
-                blocker.check,
-                Some(&blocker.unblock_condition).filter(|condition| !matches!(condition, UnblockCondition::At(_))),
-            )
+            let condition = match &blocker.unblock_condition {
+                UnblockCondition::At(_) => None,
+                condition => Some(condition),
+            };
+            (&plan.playbook, &plan.node, blocker.check, condition)
         })
     }
     summary(a) == summary(b)

@@ -52,21 +52,21 @@ impl ClusterStateJson {
             page.push_line(SIMULATION_NOTICE);
         }
         page.push_line(&self.status_line());
-        self.headline
-            .affected
-            .iter()
-            .for_each(|affected| page.push_indented(&with_label("affects", affected, invocation), TEXT_COLUMN));
-        if let Some((full_cause, cause)) = self.cause_summary().zip(self.format_cause(&[])) {
+        if let Some(affected) = &self.headline.affected {
+            page.push_indented(&with_label("affects", affected, invocation), TEXT_COLUMN);
+        }
+        if let Some(full_cause) = self.cause_summary()
+            && let Some(cause) = self.format_cause(&[])
+        {
             page.push_with_short_form(
                 &with_label("why", &full_cause, invocation),
                 &with_label("why", &cause, invocation),
                 TEXT_COLUMN,
             );
         }
-        self.headline
-            .other_problems
-            .iter()
-            .for_each(|also| page.push_indented(&with_label("also", also, invocation), TEXT_COLUMN));
+        for problem in &self.headline.other_problems {
+            page.push_indented(&with_label("also", problem, invocation), TEXT_COLUMN);
+        }
         let numbered = self.headline.next_steps.len() > 1;
         let mut further_steps = PageList::new("", "steps");
         for (number, step) in (1..).zip(&self.headline.next_steps) {
@@ -75,9 +75,11 @@ impl ClusterStateJson {
                 if number == 1 { "you" } else { "" },
                 if numbered { format!("{number}.") } else { String::new() }
             );
-            match with_label(&label, step, invocation) {
-                text if number <= MIN_STEPS => page.push_indented(&text, TEXT_COLUMN),
-                text => further_steps.push_indented(&text, TEXT_COLUMN),
+            let text = with_label(&label, step, invocation);
+            if number <= MIN_STEPS {
+                page.push_indented(&text, TEXT_COLUMN);
+            } else {
+                further_steps.push_indented(&text, TEXT_COLUMN);
             }
         }
         page.push_priority_list(further_steps);
@@ -88,25 +90,25 @@ impl ClusterStateJson {
         if let Some(recorded) = self.recorded() {
             return recorded.workers.clone();
         }
-        self.workers
-            .as_ref()
-            .filter(|workers| !workers.lost.is_empty() || !workers.recovered.is_empty())
-            .map(|workers| workers.summary_line())
+        let workers = self.workers.as_ref()?;
+        if workers.lost.is_empty() && workers.recovered.is_empty() {
+            return None;
+        }
+        Some(workers.summary_line())
     }
 
     /// Adds the workers, recent changes, the owner and the runbook.
     fn push_context(&self, page: &mut TerminalPage) {
-        self.unstable_workers()
-            .iter()
-            .for_each(|workers| page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN, 0));
-        self.headline
-            .recent_changes
-            .iter()
-            .for_each(|changed| page.push_first_line(&format!("  changed {changed}"), TEXT_COLUMN));
+        if let Some(workers) = self.unstable_workers() {
+            page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN);
+        }
+        if let Some(changed) = &self.headline.recent_changes {
+            page.push_first_line(&format!("  changed {changed}"), TEXT_COLUMN);
+        }
         // Not wrapped, so that URLs can be copied.
-        self.headline
-            .contacts()
-            .for_each(|(label, value)| page.push_unwrapped(&format!("  {:<8}{value}", label.to_lowercase())));
+        for (label, value) in self.headline.contacts() {
+            page.push_unwrapped(&format!("  {:<8}{value}", label.to_lowercase()));
+        }
     }
 
     /// `✗ OUTAGE prod for 12s: Nothing can be written: etcd has no quorum.`
@@ -192,7 +194,7 @@ impl ClusterStateJson {
         Vec::new()
     }
 
-    /// Lists the findings that match `wanted`, one sentence each. A finding that no lower layer explains is followed by
+    /// Lists the findings that match `filter`, one sentence each. A finding that no lower layer explains is followed by
     /// the operator's steps.
     fn findings_list(
         &self,
@@ -203,44 +205,52 @@ impl ClusterStateJson {
     ) -> PageList {
         let mut list = PageList::new(heading, noun);
         let matching = self.findings.iter().filter(|finding| filter(finding));
-        for ((name, intermittent), group) in
-            group_by_key(matching.map(|finding| ((finding.key.finding.as_str(), finding.flapping), finding)))
-        {
+        let groups = group_by_key(matching.map(|finding| ((finding.key.finding.as_str(), finding.flapping), finding)));
+        for ((name, intermittent), group) in groups {
             let Some(first) = group.first() else { continue };
             let nodes: Vec<&str> = group.iter().map(|finding| node_name(&finding.key)).collect();
             let causes = self.nearest_causes(&group);
             let because = if causes.is_empty() { String::new() } else { format!("; because of {}", causes.join(", ")) };
-            let since =
-                group.iter().map(|finding| finding.since_ms).min().filter(|_| self.source != StateSource::OneOffCheck);
-            let since = since.map_or_else(String::new, |since| format!(", for {}", self.elapsed_since(since)));
-            let (sign, since) =
-                if intermittent { ("!", ", comes and goes") } else { (class_symbol(&first.class), &*since) };
+            let since = match group.iter().map(|finding| finding.since_ms).min() {
+                _ if intermittent => ", comes and goes".to_owned(),
+                Some(since) if self.source != StateSource::OneOffCheck => {
+                    format!(", for {}", self.elapsed_since(since))
+                }
+                _ => String::new(),
+            };
+            let sign = if intermittent { "!" } else { class_symbol(&first.class) };
             let title = finding_title(name, &nodes);
             // The first lines already have the root's evidence.
             let text = if self.is_root(first) { String::new() } else { format!(": {}", first.text) };
             list.push(&format!("  {sign} {title} [{name}]{since}{text}{because}"));
-            let already_shown = |step: &&String| {
-                self.headline.next_steps.iter().any(|already_shown| already_shown.ends_with(step.as_str()))
-            };
-            // A fault with a cause in a lower layer is repaired there. Operators are not sent to a node that defib is
-            // repairing.
-            let is_in_other_layer = |cause: &FindingKeyJson| {
-                self.findings.iter().any(|finding| finding.key == *cause && finding.layer != first.layer)
-            };
-            let fix_here = !first.explained_by.iter().any(is_in_other_layer);
-            let is_being_repaired = |finding: &OpenFindingJson| {
-                self.run.as_ref().is_some_and(|run| run.repairs && run.node == finding.key.scope)
-            };
-            let unrepaired = group.iter().find(|finding| !is_being_repaired(finding));
-            for step in unrepaired
-                .into_iter()
-                .flat_map(|finding| &finding.next_steps)
-                .filter(|step| fix_here && !intermittent && !already_shown(step))
-            {
-                list.push_indented(&format!("      → {}", with_invocation(step, invocation)), 8);
+            if !intermittent {
+                for step in self.further_steps(&group) {
+                    list.push_indented(&format!("      → {}", with_invocation(step, invocation)), 8);
+                }
             }
         }
         list
+    }
+
+    /// Returns the operator's steps for one finding on several nodes, without those that the header shows.
+    fn further_steps<'a>(&self, group: &[&'a OpenFindingJson]) -> Vec<&'a String> {
+        let Some(first) = group.first() else { return Vec::new() };
+        // A fault with a cause in a lower layer is repaired there.
+        let is_in_other_layer = |cause: &FindingKeyJson| {
+            self.findings.iter().any(|finding| finding.key == *cause && finding.layer != first.layer)
+        };
+        if first.explained_by.iter().any(is_in_other_layer) {
+            return Vec::new();
+        }
+        // Operators are not sent to a node that defib is repairing.
+        let is_being_repaired = |finding: &OpenFindingJson| {
+            self.run.as_ref().is_some_and(|run| run.repairs && run.node == finding.key.scope)
+        };
+        let Some(unrepaired) = group.iter().copied().find(|finding| !is_being_repaired(finding)) else {
+            return Vec::new();
+        };
+        let is_shown = |step: &str| self.headline.next_steps.iter().any(|shown| shown.ends_with(step));
+        unrepaired.next_steps.iter().filter(|step| !is_shown(step)).collect()
     }
 
     /// The direct causes of these findings, without the causes of those causes.
@@ -331,7 +341,9 @@ pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool
     if unhealthy {
         state.push_visibility_findings(&mut page);
     }
-    if let (true, Some(target)) = (state.route.direct, state.route.describe_access()) {
+    if state.route.direct
+        && let Some(target) = state.route.describe_access()
+    {
         page.push_indented(&format!("ROUTE      use {target} directly: the VIP fails"), 11);
     }
     page.list(state.playbook_list());
@@ -385,7 +397,9 @@ pub fn render_explain(state: &ClusterStateJson, notices: &[String], invocation: 
     let mut page = TerminalPage::new(usize::MAX);
     state.push_header(invocation, &mut page);
     notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
-    state.restore_plan.iter().for_each(|plan| push_restore_plan(plan, &mut page));
+    if let Some(plan) = &state.restore_plan {
+        push_restore_plan(plan, &mut page);
+    }
     page.list(state.causes_and_effects(invocation));
     if !matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
         state.push_layer_table(&mut page);
@@ -410,7 +424,9 @@ pub fn render_header(
     }
     state.push_context(&mut page);
     notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
-    state.restore_plan.iter().for_each(|plan| push_restore_plan(plan, &mut page));
+    if let Some(plan) = &state.restore_plan {
+        push_restore_plan(plan, &mut page);
+    }
     page.into_lines()
 }
 

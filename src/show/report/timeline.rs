@@ -234,9 +234,9 @@ impl TimelineBuilder {
                 self.push_defib(at, format!("stops acting here, for things got worse: {}", harm.text))
             }
             RecordBody::Route(route) => {
-                let text = match route.ready.first().filter(|_| route.direct) {
-                    Some(node) => format!("sees that the API works at {node}, though not at the VIP"),
-                    None => "sees that the API has worked at the VIP for 30s".to_owned(),
+                let text = match route.ready.first() {
+                    Some(node) if route.direct => format!("sees that the API works at {node}, though not at the VIP"),
+                    _ => "sees that the API has worked at the VIP for 30s".to_owned(),
                 };
                 // The change to the direct route gets one sentence, and so does the change back.
                 let is_first = !route.ready.is_empty() && self.route_entries == u8::from(!route.direct);
@@ -252,7 +252,7 @@ impl TimelineBuilder {
     }
 
     fn on_finding(&mut self, at: UnixMs, finding: &str, scope: &str, intermittent: bool) {
-        let node = (scope != "cluster").then(|| scope.to_owned());
+        let node = if scope == "cluster" { None } else { Some(scope.to_owned()) };
         let same = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
             TimelineEvent::Finding(name, nodes)
             | TimelineEvent::IntermittentFinding(name, nodes)
@@ -265,7 +265,11 @@ impl TimelineBuilder {
         });
         match same {
             Some((nodes, rows)) => {
-                nodes.extend(node.filter(|node| !nodes.contains(node)));
+                if let Some(node) = node
+                    && !nodes.contains(&node)
+                {
+                    nodes.push(node);
+                }
                 rows.extend(self.current_seq);
             }
             None if self.reported.insert(finding.to_owned()) => {
@@ -284,7 +288,7 @@ impl TimelineBuilder {
             return;
         }
         self.cause_layer = layer;
-        let mut nodes: Vec<String> = (scope != "cluster").then(|| scope.to_owned()).into_iter().collect();
+        let mut nodes = if scope == "cluster" { Vec::new() } else { vec![scope.to_owned()] };
         let mut rows: Vec<i64> = Vec::new();
         self.pending.retain(|entry| match &entry.event {
             TimelineEvent::RootCause(..) => false,
@@ -349,7 +353,10 @@ impl TimelineBuilder {
             _ => None,
         };
         let key = format!("would {playbook}");
-        let planned = |entry: &PendingEntry| matches!(&entry.event, TimelineEvent::WouldRun(planned, entry_node, _) if planned == playbook && entry_node == node);
+        let is_planned = |entry: &PendingEntry| {
+            let TimelineEvent::WouldRun(entry_playbook, entry_node, _) = &entry.event else { return false };
+            entry_playbook == playbook && entry_node == node
+        };
         match reason {
             Some(reason) if self.reported.insert(key.clone()) => {
                 self.push(at, TimelineEvent::WouldRun(playbook.clone(), node.clone(), reason));
@@ -358,7 +365,7 @@ impl TimelineBuilder {
             Some(_) => true,
             None => {
                 let before = self.pending.len();
-                self.pending.retain(|entry| !planned(entry) || at.since(entry.at) >= SETTLE_DELAY);
+                self.pending.retain(|entry| !is_planned(entry) || at.since(entry.at) >= SETTLE_DELAY);
                 if self.pending.len() < before {
                     self.reported.remove(&key);
                 }

@@ -78,10 +78,11 @@ impl LastOutageCache {
     ) -> Result<SharedPostmortem, JournalError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let seq = reader.recent_records(1, Some(&watched.name), &["incident"])?.rows.first().map(|row| row.seq);
-        let cached = lock().get(&watched.name).filter(|cached| cached.seq == seq).cloned();
+        let cached = lock().get(&watched.name).cloned();
         // The report of an incident that is not closed changes with other rows, too.
-        if let Some(cached) =
-            cached.filter(|cached| cached.report.as_ref().is_none_or(|postmortem| postmortem.ended_ms.is_some()))
+        if let Some(cached) = cached
+            && cached.seq == seq
+            && cached.report.as_ref().is_none_or(|report| report.ended_ms.is_some())
         {
             return Ok(cached.report);
         }

@@ -1,6 +1,6 @@
 //! Server-sent events that keep an open page up to date.
 //!
-//! A `beat_event` event is sent every second, with the time of the main loop's last iteration. If something changed, a
+//! A `beat` event is sent every second, with the time of the main loop's last iteration. If something changed, a
 //! `parts` event precedes it, with the changed sections of the page and the tab's appearance. Only one event is
 //! buffered per client. A client that has not read it when the next is due is disconnected, and reconnects
 //! automatically. At most [`MAX_STREAMS`] streams run at once, each for at most [`MAX_STREAM_AGE`].

@@ -84,7 +84,10 @@ impl RecoverOptions {
 /// # Errors
 /// A message for the user about what is missing.
 pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Result<OperatorAction, String> {
-    let field = |name: &str| Some(form.get(name).to_owned()).filter(|text| !text.is_empty());
+    let field = |name: &str| match form.get(name) {
+        "" => None,
+        text => Some(text.to_owned()),
+    };
     let cluster = cluster.to_owned();
     match action {
         "pause" => {

@@ -5,12 +5,12 @@
 //!   rebinding) reads nothing. Known names are `localhost`, the addresses of the loopback and of the listener, and the
 //!   names in the configuration.
 //! - Changes need a POST from one of our pages with this process's token, which only such a page contains. The browser
-//!   must send exactly one `ForeignOrigin`, and it must be ours. `null`, a list, several headers or no header are
+//!   must send exactly one `Origin`, and it must be ours. `null`, a list, several headers or no header are
 //!   refused. `Sec-Fetch-Site` must agree if the browser sends it.
 //! - A page runs only this program's own scripts and styles, cannot be framed, and is never cached. Those files may be
 //!   cached: they contain no data of a cluster.
 //!
-//! Authentication is in `door`. Only pages served to a logged-in browser contain the token.
+//! Authentication is in `login`. Only pages served to a logged-in browser contain the token.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

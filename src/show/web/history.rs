@@ -1,5 +1,5 @@
 //! Layer levels over time, from the journal. Unobserved periods are gaps, and a gap is never healthy. Rendering is in
-//! `page::render_strips`.
+//! `page::strips`.
 
 use defib_engine::finding::StackLayer;
 use defib_journal::{IntentOutcome, RecordBody, RecordRow};

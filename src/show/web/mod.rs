@@ -1,9 +1,10 @@
-//! The loopback TCP listener: `/metrics`, `/healthz` and `/readyz` (`programs`), and the dashboard (`site`). If
+//! The loopback TCP listener: `/metrics`, `/healthz` and `/readyz` (`monitoring`), and the dashboard (`site`). If
 //! configured, a second listener for other hosts serves only the monitoring endpoints (`scrape`).
 //!
 //! Limits: [`MAX_CONNECTIONS`] connections, with the oldest evicted for the newest (`connections`), so that slow
 //! clients never lock out a scrape; [`HEADER_TIMEOUT`] for a request head; [`MAX_CONNECTION_AGE`] for a whole
-//! connection; stalled writes (`stall`); slow work (`workers`); form size (`guard`); and event streams (`events`).
+//! connection; stalled writes (`write_timeout`); slow work (`workers`); form size (`guard`); and event streams
+//! (`events`).
 
 mod ack;
 mod archive;

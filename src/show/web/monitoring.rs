@@ -93,5 +93,8 @@ fn not_ready_reason(hub: &StatusHub) -> Option<String> {
     let ready = |cluster: &str| hub.latest(cluster).1.is_some_and(|status| status.journal_available);
     let names = config.clusters.iter().map(|watched| watched.name.as_str());
     let missing: Vec<&str> = names.filter(|name| !ready(name)).collect();
-    (!missing.is_empty()).then(|| format!("not judged yet, or without a journal: {}", missing.join(", ")))
+    if missing.is_empty() {
+        return None;
+    }
+    Some(format!("not judged yet, or without a journal: {}", missing.join(", ")))
 }

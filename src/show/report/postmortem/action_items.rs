@@ -29,10 +29,9 @@ impl<'a> PostmortemBuilder<'a> {
             let rows = group.iter().map(|(_, raised)| raised.seq).collect();
             push_item(format!("Still wrong: {}", finding_title(first.rule, &nodes)), first, rows);
         }
-        let root =
-            self.root.as_ref().and_then(|root| Some((root, restore::parse_finding_key(&root.finding, &root.scope)?)));
-        if let Some((root, key)) =
-            root.filter(|(_, key)| !unresolved.iter().any(|(open_key, _)| open_key.rule == key.rule))
+        if let Some(root) = &self.root
+            && let Some(key) = restore::parse_finding_key(&root.finding, &root.scope)
+            && !unresolved.iter().any(|(open_key, _)| open_key.rule == key.rule)
         {
             let is_risk = diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class == Severity::Risk);
             let prefix = if is_risk { "If nobody has yet, keep this from returning" } else { "If it returns" };

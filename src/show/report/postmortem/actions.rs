@@ -36,22 +36,34 @@ impl IncidentRun<'_> {
 
     /// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
     fn helped(&self) -> Option<bool> {
-        let end = self.run.result.as_ref()?.1.outcome().filter(|end| *end != RunOutcome::Interrupted)?;
-        Some(matches!(end, RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
+        let (_, result) = self.run.result.as_ref()?;
+        match result.outcome()? {
+            RunOutcome::Interrupted => None,
+            RunOutcome::Recovered | RunOutcome::PartiallyRecovered => Some(true),
+            _ => Some(false),
+        }
     }
 
     /// The rows of its decision and its end.
     pub(super) fn rows(&self) -> Vec<i64> {
-        [self.run.decision.0.seq].into_iter().chain(self.run.result.as_ref().map(|(row, _)| row.seq)).collect()
+        let mut rows = vec![self.run.decision.0.seq];
+        if let Some((row, _)) = &self.run.result {
+            rows.push(row.seq);
+        }
+        rows
     }
 
     /// Describes the run in one statement, with its actions and result nested below.
     fn statements(&self, incident: &str) -> Vec<ReportStatement> {
         let (row, decision) = &self.run.decision;
-        let prefix =
-            decision.operator.as_ref().map_or_else(|| "defib ran".to_owned(), |by| format!("{by} had defib run"));
-        let other_incident = decision.incident.as_ref().filter(|other_incident| *other_incident != incident);
-        let other_incident = other_incident.map_or_else(String::new, |other_incident| format!(" for {other_incident}"));
+        let prefix = match &decision.operator {
+            Some(by) => format!("{by} had defib run"),
+            None => "defib ran".to_owned(),
+        };
+        let other_incident = match &decision.incident {
+            Some(other_incident) if other_incident != incident => format!(" for {other_incident}"),
+            _ => String::new(),
+        };
         let checks = decision.passed_checks.len();
         let text = format!(
             "{prefix} the playbook {} on {}{other_incident}, after all {checks} checks had passed",
@@ -77,9 +89,9 @@ impl IncidentRun<'_> {
             },
             None => nested("The journal does not say whether it helped".to_owned(), row),
         });
-        lines.extend(
-            self.run.harm.as_ref().map(|(row, harm)| nested(format!("Things got worse after it: {}", harm.text), row)),
-        );
+        if let Some((row, harm)) = &self.run.harm {
+            lines.push(nested(format!("Things got worse after it: {}", harm.text), row));
+        }
         lines
     }
 }
@@ -139,12 +151,16 @@ pub(super) fn run_statements(
     if lines.is_empty() {
         lines.push(statement("defib changed nothing in the cluster".to_owned(), fallback_rows));
     }
-    let saved = runs
-        .iter()
-        .map(|entry| entry.run)
-        .flat_map(|run| run.steps.iter().map(move |step| (&run.decision.1.node, step)));
-    let saved = saved.filter(|(_, (_, step))| step.is_evidence() && step.outcome() == Some(IntentOutcome::Done));
-    let (nodes, rows): (BTreeSet<&str>, Vec<i64>) = saved.map(|(node, (row, _))| (node.as_str(), row.seq)).unzip();
+    let mut nodes = BTreeSet::new();
+    let mut rows = Vec::new();
+    for entry in runs {
+        for (row, step) in &entry.run.steps {
+            if step.is_evidence() && step.outcome() == Some(IntentOutcome::Done) {
+                nodes.insert(entry.node());
+                rows.push(row.seq);
+            }
+        }
+    }
     if !nodes.is_empty() {
         let nodes = Vec::from_iter(nodes).join(", ");
         lines.push(statement(format!("defib saved the logs of {nodes}: `defib evidence {incident}` shows them"), rows));
@@ -193,7 +209,8 @@ pub(super) fn blocked_statements(
         *reason.nodes.entry(&blocker.node).or_default() += duration_ms;
         reason.rows.push(seq);
         if duration_ms > reason.longest_ms {
-            (reason.longest_ms, reason.text) = (duration_ms, blocker.text.as_str());
+            reason.longest_ms = duration_ms;
+            reason.text = blocker.text.as_str();
         }
     }
     let playbooks: BTreeSet<&str> = reasons.keys().map(|(playbook, _)| *playbook).collect();
@@ -226,7 +243,7 @@ pub(super) fn blocked_statements(
     lines.collect()
 }
 
-/// The `lifts` texts that older records have instead of the `is_not_applicable` field.
+/// The `lifts` texts that older records have instead of the `not_applicable` field.
 const LEGACY_NOT_APPLICABLE: [&str; 2] = ["as long as that is so", "nothing to do on this node"];
 
 /// Whether the playbook had nothing to do on this node.
@@ -254,12 +271,14 @@ fn timed_blockers<'a>(
     };
     let ended = cluster.cleared_blockers.iter().map(|(blocker, end_ms)| (blocker, *end_ms));
     let blockers = ended.chain(cluster.blockers.values().map(|blocker| (blocker, until_ms)));
-    let timed = blockers.filter_map(|((row, blocker), end_ms)| {
+    let mut timed = Vec::new();
+    for ((row, blocker), end_ms) in blockers {
         let duration_ms = end_ms.min(until_ms) - row.at_ms.max(from_ms);
         let is_relevant =
             blocker.check != WHEN_CONDITION && !is_not_applicable(blocker) && !harmless.contains(&blocker.playbook);
-        (is_relevant && !lacks_permission(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker))
-            .then_some(TimedBlocker { duration_ms, seq: row.seq, blocker })
-    });
-    timed.collect()
+        if is_relevant && !lacks_permission(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
+            timed.push(TimedBlocker { duration_ms, seq: row.seq, blocker });
+        }
+    }
+    timed
 }

@@ -50,9 +50,11 @@ impl PostmortemBuilder<'_> {
 
     fn change_statement(&self, (seq, change): &ChangeRow, suspect: bool) -> ReportStatement {
         let suspect = if suspect { "Suspect: " } else { "" };
-        let since = match change.latest.0.saturating_sub(change.earliest.0) > MAX_UNCERTAINTY_MS {
-            true => format!(" (at some time since {})", self.format_time(change.earliest.0)),
-            false => String::new(),
+        let is_imprecise = change.latest.0.saturating_sub(change.earliest.0) > MAX_UNCERTAINTY_MS;
+        let since = if is_imprecise {
+            format!(" (at some time since {})", self.format_time(change.earliest.0))
+        } else {
+            String::new()
         };
         ReportStatement {
             at_ms: Some(change.latest.0),
@@ -79,15 +81,14 @@ impl PostmortemBuilder<'_> {
         let mut changes = self.changes(|change| change.may_precede(fault.began));
         changes.sort_by_key(|(_, change)| fault.is_suspect(change));
         let omitted: Vec<ChangeRow> = changes.drain(..changes.len().saturating_sub(MAX_LISTED_CHANGES)).collect();
-        let omission_note = (!omitted.is_empty()).then(|| {
+        let mut lines = Vec::new();
+        if !omitted.is_empty() {
             let text =
                 format!("Left out here: {}. `defib history` has them", pluralize(omitted.len() as u64, "more change"));
-            statement(text, omitted.iter().map(|(seq, _)| *seq))
-        });
-        omission_note
-            .into_iter()
-            .chain(changes.iter().map(|row| self.change_statement(row, fault.is_suspect(&row.1))))
-            .collect()
+            lines.push(statement(text, omitted.iter().map(|(seq, _)| *seq)));
+        }
+        lines.extend(changes.iter().map(|row| self.change_statement(row, fault.is_suspect(&row.1))));
+        lines
     }
 
     /// Lists external changes during the incident. defib's own actions are reported elsewhere.

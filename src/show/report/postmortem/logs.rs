@@ -28,6 +28,9 @@ pub fn log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStat
         Ok(nodes) => nodes.into_iter().flatten().collect(),
         Err(error) => return vec![uncited(format!("defib cannot read the lines that it kept: {error}."))],
     };
+    if nodes.is_empty() {
+        return Vec::new();
+    }
     nodes.sort_by_key(|(relevance, _)| *relevance);
     let omission_note = match nodes.len().saturating_sub(MAX_QUOTED_NODES) {
         0 => String::new(),
@@ -38,8 +41,10 @@ pub fn log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStat
         "Anybody on the network can send a line, so these prove nothing by themselves.{omission_note} All lines that were \
          kept: `defib evidence {incident} --cluster {cluster} --full`."
     );
-    let footer = (!nodes.is_empty()).then(|| uncited(footer));
-    nodes.into_iter().take(MAX_QUOTED_NODES).flat_map(|(_, statements)| statements).chain(footer).collect()
+    let mut statements: Vec<ReportStatement> =
+        nodes.into_iter().take(MAX_QUOTED_NODES).flat_map(|(_, statements)| statements).collect();
+    statements.push(uncited(footer));
+    statements
 }
 
 /// How informative a log line is, most informative first.
@@ -79,9 +84,13 @@ fn node_statements(
     lines.retain(|line| seen.insert(line.text.chars().filter(char::is_ascii_alphabetic).take(60).collect::<String>()));
     lines.truncate(MAX_LINES_PER_NODE);
     let top_relevance = lines.first().map_or(LogRelevance::Other, relevance);
-    lines.extend(lines.is_empty().then_some(last));
+    if lines.is_empty() {
+        lines.push(last);
+    }
     lines.sort_by_key(LogLine::event_time_ms);
-    Ok(Some((top_relevance, [uncited(head)].into_iter().chain(lines.iter().map(quote)).collect())))
+    let mut statements = vec![uncited(head)];
+    statements.extend(lines.iter().map(quote));
+    Ok(Some((top_relevance, statements)))
 }
 
 /// Quotes the line as code, so that nothing in it becomes a link or looks like a defib command.

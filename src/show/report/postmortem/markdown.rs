@@ -80,13 +80,16 @@ fn list_item(text: &str, indent: usize) -> Vec<String> {
 /// Returns the offset of the character that would start a Markdown block, if any.
 fn block_marker(line: &str) -> Option<usize> {
     let rest = line.trim_start_matches(|ch: char| ch.is_ascii_digit());
-    let starts_block = match rest.len() < line.len() {
-        true => rest.strip_prefix(['.', ')']).is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace)),
+    let digits = line.len() - rest.len();
+    let starts_block = if digits > 0 {
+        rest.strip_prefix(['.', ')']).is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace))
+    } else if let Some(after_hash) = line.strip_prefix('#') {
         // The number of a row, such as `#12`, is no heading.
-        false if line.strip_prefix('#').is_some_and(|row| row.starts_with(|ch: char| ch.is_ascii_digit())) => false,
-        false => line.starts_with(['#', '>', '+', '-', '*', '=', '_', '~', '|', ':', '<']) || line.starts_with("```"),
+        !after_hash.starts_with(|ch: char| ch.is_ascii_digit())
+    } else {
+        line.starts_with(['>', '+', '-', '*', '=', '_', '~', '|', ':', '<']) || line.starts_with("```")
     };
-    starts_block.then_some(line.len() - rest.len())
+    if starts_block { Some(digits) } else { None }
 }
 
 /// Escapes a text for Markdown, so that no part of it becomes a link, an element or emphasis. Text between backticks
@@ -95,17 +98,25 @@ fn escape_markdown(text: &str) -> String {
     let parts: Vec<&str> = text.split('`').collect();
     // A backtick without a partner quotes nothing.
     let balanced = parts.len() % 2 == 1;
-    let part = |(index, part): (usize, &&str)| match balanced && index % 2 == 1 {
-        true => (*part).to_owned(),
-        false => part
-            .chars()
-            .flat_map(|ch| ['\\'].into_iter().filter(move |_| "\\*<[]".contains(ch)).chain([ch]))
-            .collect::<String>()
-            // GitHub's Markdown makes links of bare addresses.
-            .replace("://", "\\://")
-            .replace("www.", "www\\."),
-    };
-    parts.iter().enumerate().map(part).collect::<Vec<String>>().join(if balanced { "`" } else { "\\`" })
+    let mut escaped = Vec::new();
+    for (index, part) in parts.into_iter().enumerate() {
+        let is_code = balanced && index % 2 == 1;
+        escaped.push(if is_code { part.to_owned() } else { escape_prose(part) });
+    }
+    escaped.join(if balanced { "`" } else { "\\`" })
+}
+
+/// Escapes text outside backticks.
+fn escape_prose(text: &str) -> String {
+    let mut escaped = String::new();
+    for ch in text.chars() {
+        if "\\*<[]".contains(ch) {
+            escaped.push('\\');
+        }
+        escaped.push(ch);
+    }
+    // GitHub's Markdown makes links of bare addresses.
+    escaped.replace("://", "\\://").replace("www.", "www\\.")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Builds an incident's postmortem from journal records alone, for readers who were not there.
 //!
 //! Every sentence cites the records that prove it. The report reuses existing wording: that of `defib status` for the
-//! cluster's state (`stretches`), that of a rehearsal for events ([`TimelineBuilder`]), and the dashboard's tree for
+//! cluster's state (`periods`), that of a rehearsal for events (`narrative`), and the dashboard's tree for
 //! causes. The CLI reads the journal.
 
 mod action_items;
@@ -9,6 +9,7 @@ mod actions;
 mod changes;
 mod logs;
 mod markdown;
+mod narrative;
 mod periods;
 mod wording;
 mod would_have_run;
@@ -20,16 +21,15 @@ use defib_engine::finding::FindingKey;
 use defib_engine::incident;
 use defib_engine::record::IncidentState;
 use defib_engine::status::ClusterStatus;
-use defib_engine::time::{MonotonicTime, UnixMs};
+use defib_engine::time::MonotonicTime;
 use defib_journal::body;
 use defib_journal::{RecordBody, RecordRow, restore};
 
 use super::is_underlying_cause;
 use super::status_screen::{CauseTree, finding_title};
-use super::timeline::{TimelineBuilder, TimelineEntry};
 use crate::api::{
     self, ClusterStateJson, FindingKeyJson, HealthLevel, IncidentBrief, IncidentReport, ReportStatement, StateContext,
-    TextContext, group_by_key,
+    TextContext,
 };
 use crate::history::{self, ClusterHistory, JournalHistory, RaisedFinding};
 use actions::IncidentRun;
@@ -42,7 +42,6 @@ use wording::{format_duration, format_timestamp, pluralize};
 pub const LOOKBACK_MS: i64 = 60 * 60 * 1_000;
 /// Maximum number of records cited after a sentence.
 const MAX_CITED_ROWS: usize = 4;
-const MAX_TIMELINE_LINES: usize = 60;
 /// Maximum number of outages that are listed individually.
 const MAX_LISTED_OUTAGES: usize = 10;
 const AVAILABILITY_UNKNOWN: &str = "The journal does not say whether people could use the cluster";
@@ -94,7 +93,9 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let periods = periods::from_journal(input);
     // An outage begins with its first evidence, before any finding opens.
     let first = periods.iter().rfind(|period| period.from_ms <= builder.began_ms);
-    if let Some(outage) = first.filter(|period| period.level == Some(HealthLevel::Outage)) {
+    if let Some(outage) = first
+        && outage.level == Some(HealthLevel::Outage)
+    {
         builder.began_ms = outage.from_ms;
     }
     let periods = periods::clip(&periods, builder.began_ms, builder.until_ms());
@@ -138,14 +139,14 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
 }
 
 fn summary(brief: &IncidentBrief, action_items: &[ReportStatement]) -> Vec<ReportStatement> {
-    let IncidentBrief { what_happened: happened, affected, cause, suspect_change: suspect, resolution: course } =
-        brief.clone();
+    let IncidentBrief { what_happened, affected, cause, suspect_change, resolution } = brief.clone();
     let with_label =
         |label: &str, item: ReportStatement| ReportStatement { text: format!("{label}: {}", item.text), ..item };
-    let mut statements = vec![happened];
+    let mut statements = vec![what_happened];
     statements.extend(affected.map(|item| with_label("Affected", item)));
     statements.extend(cause.map(|item| with_label("Cause", item)));
-    statements.extend(suspect.into_iter().chain(course));
+    statements.extend(suspect_change);
+    statements.extend(resolution);
     if let Some(first) = action_items.first() {
         let points = pluralize(action_items.iter().filter(|item| item.depth == 0).count() as u64, "point");
         statements.push(statement(format!("Left to do: {points}, at the end of this report"), first.rows.clone()));
@@ -193,9 +194,11 @@ impl<'a> PostmortemBuilder<'a> {
                     // For a finding that was raised before the journal begins, this row is the earliest evidence.
                     let fallback = RaisedFinding { seq: row.seq, at_ms: row.at_ms, ..RaisedFinding::default() };
                     for key in &keys {
-                        keys.iter()
-                            .filter(|_| !open.contains_key(key))
-                            .for_each(|other_key| mark_concurrent(key, other_key));
+                        if !open.contains_key(key) {
+                            for other_key in &keys {
+                                mark_concurrent(key, other_key);
+                            }
+                        }
                         findings.entry(key.clone()).or_insert(open.get(key).unwrap_or(&fallback).clone());
                     }
                     // The incident's first row is written seconds after its first finding. A risk that explains it may
@@ -212,22 +215,20 @@ impl<'a> PostmortemBuilder<'a> {
         }
         let root = pick_root_cause(input);
         // `status` names a new root at once, and the incident's row follows five seconds later.
-        findings.extend(
-            history
-                .open_findings()
-                .into_iter()
-                .filter(|(key, _)| root == Some(key.into()) && !findings.contains_key(key))
-                .collect::<Vec<_>>(),
-        );
-        let ended_ms = last.has_state(IncidentState::Closed).then_some(last_stamp.at_ms);
+        for (key, raised) in history.open_findings() {
+            if root == Some(FindingKeyJson::from(&key)) {
+                findings.entry(key).or_insert(raised);
+            }
+        }
+        // An incident that has just opened again has no row for that yet.
+        let is_over = last.has_state(IncidentState::Closed) && history.root_cause(input.incident).is_none();
         Some(PostmortemBuilder {
             input,
             history,
             first_last_seq: [first.seq, last_stamp.seq],
             last_record: last,
             began_ms: began_ms.unwrap_or(first.at_ms),
-            // An incident that has just opened again has no row for that yet.
-            ended_ms: ended_ms.filter(|_| history.root_cause(input.incident).is_none()),
+            ended_ms: if is_over { Some(last_stamp.at_ms) } else { None },
             root,
             findings,
             concurrent,
@@ -259,7 +260,7 @@ impl<'a> PostmortemBuilder<'a> {
     }
 
     fn brief(&self, periods: &[StatePeriod], outages: &[OutageSpan], runs: &[IncidentRun<'_>]) -> IncidentBrief {
-        let happened = match (outages.first(), outages.last()) {
+        let what_happened = match (outages.first(), outages.last()) {
             (Some(first), Some(last)) => {
                 let longest = outages.iter().max_by_key(|outage| outage.duration_ms).map_or("", OutageSpan::sentence);
                 let rows = first.rows.iter().take(1).chain(last.rows.last());
@@ -279,7 +280,7 @@ impl<'a> PostmortemBuilder<'a> {
         let affected = super::longest_affected(self.input.rows, self.began_ms..=self.until_ms());
         let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_title(root));
         IncidentBrief {
-            what_happened: happened,
+            what_happened,
             affected: affected.map(|(who, seq)| statement(who.to_owned(), [seq])),
             cause: self.root.as_ref().map(|root| statement(cause(root), self.raising_rows(&root.finding))),
             suspect_change: self.suspect(),
@@ -297,9 +298,10 @@ impl<'a> PostmortemBuilder<'a> {
         }
         let last = periods.iter().rfind(|period| period.level.is_some());
         let (sentence, rows) = last.map_or(("", &[][..]), |period| (period.sentence.as_str(), period.rows.as_slice()));
-        let when = match self.input.daemon_running {
-            true => String::new(),
-            false => format!(" when the journal ends, at {} UTC", self.format_time(self.input.until_ms)),
+        let when = if self.input.daemon_running {
+            String::new()
+        } else {
+            format!(" when the journal ends, at {} UTC", self.format_time(self.input.until_ms))
         };
         let verdict = if last.is_some_and(|period| period.level != Some(HealthLevel::Outage)) {
             "Not well yet"
@@ -331,8 +333,8 @@ impl<'a> PostmortemBuilder<'a> {
             statement(format!("{}: {}", self.describe_outage(outage), quoted(outage.sentence())), outage.rows.clone())
         });
         let mut lines: Vec<ReportStatement> = lines.collect();
-        if let Some(rest) = outages.get(MAX_LISTED_OUTAGES..).filter(|rest| !rest.is_empty()) {
-            let merged = OutageSpan::merge(rest);
+        if outages.len() > MAX_LISTED_OUTAGES {
+            let merged = OutageSpan::merge(&outages[MAX_LISTED_OUTAGES..]);
             lines.push(statement(format!("Then {}", self.describe_outage(&merged)), merged.rows));
         }
         let flaps = self.findings.iter().filter(|(key, raised)| raised.intermittent && fails_requests(key));
@@ -352,10 +354,10 @@ impl<'a> PostmortemBuilder<'a> {
         }
         let degraded = periods.iter().filter(|period| period.level == Some(HealthLevel::Degraded));
         let degraded_ms: i64 = degraded.map(|period| period.until_ms - period.from_ms).sum();
-        lines.extend(longest_period(periods, HealthLevel::Degraded).map(|period| {
+        if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
             let text = format!("Degraded for {}, mostly: {}", format_duration(degraded_ms), quoted(&period.sentence));
-            statement(text, period.rows.clone())
-        }));
+            lines.push(statement(text, period.rows.clone()));
+        }
         lines
     }
 
@@ -394,145 +396,33 @@ impl<'a> PostmortemBuilder<'a> {
         let keys: Vec<FindingKeyJson> = self.findings.keys().map(FindingKeyJson::from).collect();
         let trees = state.cause_trees(&keys);
         let mut lines = Vec::new();
-        trees.iter().for_each(|branch| self.subtree(branch, 0, &mut lines));
+        trees.iter().for_each(|branch| self.push_subtree(branch, 0, &mut lines));
         if lines.len() > 1 { lines } else { Vec::new() }
     }
 
-    fn subtree(&self, subtree: &CauseTree<'_>, depth: usize, lines: &mut Vec<ReportStatement>) {
+    fn push_subtree(&self, subtree: &CauseTree<'_>, depth: usize, lines: &mut Vec<ReportStatement>) {
         let because = if depth > 0 { "because " } else { "" };
         let above = if subtree.shown_above { " (see above)" } else { "" };
         let text = format!("{because}{}{above}", subtree.title);
         lines.push(ReportStatement { depth, ..statement(text, self.raising_rows(subtree.finding)) });
-        subtree.causes.iter().for_each(|cause| self.subtree(cause, depth + 1, lines));
-    }
-
-    /// The findings that were open when the incident began.
-    fn open_before(&self) -> BTreeMap<FindingKey, RaisedFinding> {
-        let earlier = self.input.rows.iter().take_while(|row| row.at_ms < self.began_ms);
-        JournalHistory::from_rows(earlier).cluster(&self.input.context.cluster.name).open_findings()
-    }
-
-    /// What had been wrong for more than an hour before the incident, and what changed in that hour.
-    fn preceding_events(&self) -> Vec<ReportStatement> {
-        let from_ms = self.began_ms - LOOKBACK_MS;
-        let earlier: Vec<&RecordRow> = self.input.rows.iter().take_while(|row| row.at_ms < self.began_ms).collect();
-        let open = self.open_before();
-        let long_open =
-            open.iter().filter(|(key, finding)| finding.at_ms < from_ms && HealthLevel::from_rule(key.rule).is_some());
-        let long_open = group_by_key(long_open.map(|(key, raised)| (key.rule, (node_name(key).unwrap_or(""), raised))));
-        let long_open = long_open.into_iter().map(|(rule, instances)| {
-            let (nodes, raised): (Vec<&str>, Vec<&RaisedFinding>) = instances.into_iter().unzip();
-            let since = raised.iter().map(|finding| finding.at_ms).min().unwrap_or(from_ms);
-            let text = format!("Open since {} UTC: {}", self.format_time(since), finding_title(rule, &nodes));
-            statement(text, raised.iter().map(|finding| finding.seq))
-        });
-        let hour = earlier.iter().copied().filter(|row| row.at_ms >= from_ms);
-        let mut lines = [self.narrate([].into_iter(), hour), self.changes_before()].concat();
-        lines.sort_by_key(|line| line.at_ms);
-        lines.splice(..0, long_open);
-        if lines.is_empty() {
-            let last_seq = earlier.last().map_or(self.first_last_seq[0], |row| row.seq);
-            lines.push(statement(
-                "Nothing changed, as far as the journal says".to_owned(),
-                [last_seq, self.first_last_seq[0]],
-            ));
-        }
-        lines
-    }
-
-    /// Renders `rows` as timeline statements, omitting what the rows in `prior` already said.
-    fn narrate<'r>(
-        &self,
-        prior: impl Iterator<Item = &'r RecordRow>,
-        rows: impl Iterator<Item = &'r RecordRow>,
-    ) -> Vec<ReportStatement> {
-        let mut timeline = TimelineBuilder::new(self.input.harmless_playbooks.clone(), false);
-        prior.for_each(|row| timeline.row(row));
-        timeline.drain_all();
-        let mut lines: Vec<ReportStatement> = Vec::new();
-        let to_statement = |sentence: TimelineEntry| {
-            let subject = if sentence.actor == "defib" { "defib " } else { "" };
-            ReportStatement {
-                at_ms: Some(sentence.at.0),
-                ..statement(format!("{subject}{}", sentence.text), sentence.rows)
-            }
-        };
-        for row in rows {
-            let lifecycle_text = match &row.body {
-                RecordBody::Start(start) => Some(format!("defib {} starts in mode {}", start.version, start.mode)),
-                RecordBody::Stop(stop) => Some(format!("defib stops: {}", stop.text)),
-                _ => {
-                    timeline.row(row);
-                    None
-                }
-            };
-            lines.extend(
-                lifecycle_text.map(|text| ReportStatement { at_ms: Some(row.at_ms), ..statement(text, [row.seq]) }),
-            );
-            lines.extend(timeline.drain_settled(UnixMs(row.at_ms)).into_iter().map(to_statement));
-        }
-        lines.extend(timeline.drain_all().into_iter().map(to_statement));
-        lines.sort_by_key(|line| line.at_ms);
-        lines
-    }
-
-    /// From the first finding to the end of the incident, and to the end of its runs.
-    fn timeline(&self, periods: &[StatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
-        let until_ms = self.until_ms();
-        let belongs = |row: &&RecordRow| row.at_ms <= until_ms || row.body.run().is_some();
-        let during = self.input.rows.iter().filter(|row| row.at_ms >= self.began_ms).filter(belongs);
-        let earlier = || self.input.rows.iter().take_while(|row| row.at_ms < self.began_ms);
-        let open: BTreeSet<i64> = self.open_before().values().map(|raised| raised.seq).collect();
-        let mut lines = self.narrate(earlier().filter(|row| open.contains(&row.seq)), during);
-        lines.extend(self.changes_during());
-        let statement_at = |ms: i64, text: String, rows: &[i64]| ReportStatement {
-            at_ms: Some(ms),
-            ..statement(text, rows.iter().copied())
-        };
-        for outage in outages {
-            let again = if outage.count > 1 { ", the first of several" } else { "" };
-            let ended = if outage.count > 1 { "The last of these outages" } else { "The outage" };
-            let begins = periods.iter().find(|period| period.from_ms == outage.from_ms);
-            lines.extend(begins.map(|first| {
-                statement_at(outage.from_ms, format!("✗ An outage begins{again}. {}", first.sentence), &first.rows)
-            }));
-            let over = periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
-            lines.extend(over.map(|next| {
-                statement_at(outage.until_ms, format!("✓ {ended} is over. {}", next.sentence), &next.rows)
-            }));
-        }
-        lines.extend(
-            self.ended_ms
-                .map(|ms| statement_at(ms, format!("{} is closed", self.input.incident), &self.first_last_seq[1..])),
-        );
-        lines.sort_by_key(|line| line.at_ms);
-        if lines.len() > MAX_TIMELINE_LINES {
-            let omitted: Vec<ReportStatement> =
-                lines.drain(MAX_TIMELINE_LINES / 2..lines.len() - MAX_TIMELINE_LINES / 2).collect();
-            let rows = omitted.iter().flat_map(|line| line.rows.clone());
-            let text = format!("{} more lines are left out here: `defib history` has them", omitted.len());
-            lines.insert(
-                MAX_TIMELINE_LINES / 2,
-                ReportStatement { at_ms: omitted.first().and_then(|line| line.at_ms), ..statement(text, rows) },
-            );
-        }
-        lines
+        subtree.causes.iter().for_each(|cause| self.push_subtree(cause, depth + 1, lines));
     }
 
     /// The times and rows that are missing in the journal.
     fn gaps(&self, periods: &[StatePeriod]) -> Vec<ReportStatement> {
-        let unobserved = periods.iter().filter(|period| period.level.is_none()).map(|period| {
+        let mut lines = Vec::new();
+        for period in periods.iter().filter(|period| period.level.is_none()) {
             let from = self.format_time(period.from_ms);
             let until = self.format_time(period.until_ms);
             let text = format!("defib saw nothing from {from} to {until} UTC, so nothing is known of that time");
-            statement(text, period.rows.clone())
-        });
-        let damaged = (!self.input.damaged.is_empty()).then(|| {
+            lines.push(statement(text, period.rows.clone()));
+        }
+        if !self.input.damaged.is_empty() {
             let text =
                 "These rows of the journal are damaged, and left out here: `defib history` shows those around them";
-            statement(text.to_owned(), self.input.damaged.iter().copied())
-        });
-        unobserved.chain(damaged).collect()
+            lines.push(statement(text.to_owned(), self.input.damaged.iter().copied()));
+        }
+        lines
     }
 }
 
@@ -547,7 +437,8 @@ fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
     });
     let ends = changes.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([input.until_ms]);
     for ((from_ms, root), until_ms) in changes.iter().zip(ends) {
-        let (Some((root, level)), lasted_ms) = (root, until_ms.saturating_sub(*from_ms)) else { continue };
+        let Some((root, level)) = root else { continue };
+        let lasted_ms = until_ms.saturating_sub(*from_ms);
         match roots.iter_mut().find(|(known, severity, _)| known.finding == root.finding && severity == level) {
             Some((_, _, known_ms)) => *known_ms += lasted_ms,
             None => roots.push((root.clone(), *level, lasted_ms)),
@@ -555,7 +446,9 @@ fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
     }
     // When the cause is gone, the remaining findings have another root, which may last longer at a lower level.
     let (longest, worst, longest_ms) = roots.iter().max_by_key(|(_, severity, lasted_ms)| (*severity, *lasted_ms))?;
-    if let Some((newest, _)) = changes.pop().and_then(|(_, root)| root).filter(|(_, level)| level == worst) {
+    if let Some((_, Some((newest, level)))) = changes.pop()
+        && level == *worst
+    {
         return Some(newest);
     }
     // A cause that was the root only for a moment does not explain a long outage.
@@ -595,7 +488,7 @@ fn was_observed(periods: &[StatePeriod]) -> bool {
     periods.iter().any(|period| period.level.is_some())
 }
 
-/// The longest stretch at this level.
+/// The longest period at this level.
 fn longest_period(periods: &[StatePeriod], level: HealthLevel) -> Option<&StatePeriod> {
     let matching = periods.iter().filter(|period| period.level == Some(level));
     matching.max_by_key(|period| period.until_ms - period.from_ms)

@@ -84,7 +84,10 @@ pub(super) fn from_journal(input: PostmortemInput<'_>) -> Vec<StatePeriod> {
 fn backdate(periods: &mut Vec<StatePeriod>, next: &mut StatePeriod, since_ms: i64) {
     let can_overwrite =
         |last: &StatePeriod| last.level != Some(HealthLevel::Outage) && !last.isolated && last.is_watched;
-    while let Some(last) = periods.last().filter(|last| can_overwrite(last) && since_ms < next.from_ms) {
+    while let Some(last) = periods.last()
+        && can_overwrite(last)
+        && since_ms < next.from_ms
+    {
         next.from_ms = since_ms.max(last.from_ms);
         if next.from_ms == last.from_ms {
             periods.pop();
@@ -102,7 +105,7 @@ fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: 
             (Some(headline.state), headline.sentence)
         }
     };
-    let level = level.filter(|level| *level != HealthLevel::Unknown);
+    let level = if level == Some(HealthLevel::Unknown) { None } else { level };
     let relevant = cluster
         .findings
         .values()

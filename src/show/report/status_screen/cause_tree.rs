@@ -37,14 +37,13 @@ impl ClusterStateJson {
         let groups: BTreeMap<&str, FindingGroup<'a>> = by_name.into_iter().map(group).collect();
         let explains =
             |name: &str| groups.iter().any(|(other_name, (_, causes))| *other_name != name && causes.contains(&name));
-        let rank = |name: &str| match groups
-            .get(name)
-            .and_then(|(instances, _)| instances.first())
-            .map(|open| open.class.as_str())
-        {
-            Some("outage") => 0,
-            Some("degraded") => 1,
-            _ => 2,
+        let rank = |name: &str| {
+            let first = groups.get(name).and_then(|(instances, _)| instances.first());
+            match first.map(|open| open.class.as_str()) {
+                Some("outage") => 0,
+                Some("degraded") => 1,
+                _ => 2,
+            }
         };
         // Findings that explain no other finding come first. If causes form a circle, there is none.
         names.sort_by_key(|name| (explains(name), rank(name)));

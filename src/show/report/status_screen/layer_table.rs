@@ -56,10 +56,14 @@ impl ClusterStateJson {
         }
         if self.is_present(diagnosis::ETCD_QUORUM_LOST) {
             rows.push((false, format!("{:<10} ✗ lost", "quorum")));
-        } else if let Some(root) = self.root.as_ref().filter(|root| root.scope == "cluster") {
+        } else if let Some(root) = &self.root
+            && root.scope == "cluster"
+        {
             // A cluster-scoped root cause has no column, and a ✓ on every node would contradict it.
             let blamed = layers().find(|layer| is_layer_fault(&root.finding, *layer) && self.is_present(&root.finding));
-            rows.extend(blamed.map(|layer| (false, format!("{:<10} {}", "cluster", self.cell(layer, "cluster")))));
+            if let Some(layer) = blamed {
+                rows.push((false, format!("{:<10} {}", "cluster", self.cell(layer, "cluster"))));
+            }
         }
         let (healthy, vip) = match self.vip {
             Some(_) => (is_healthy(StackLayer::Vip, "cluster"), self.cell(StackLayer::Vip, "cluster").to_string()),

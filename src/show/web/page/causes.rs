@@ -9,7 +9,7 @@ use crate::report::status_screen::CauseTree;
 
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let state = ctx.state;
-    let worst = |chain: &&IncidentJson| Some(&chain.root) == state.root.as_ref();
+    let worst = |incident: &&IncidentJson| Some(&incident.root) == state.root.as_ref();
     let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(worst);
     let incidents: Vec<&IncidentJson> = worst.into_iter().chain(rest).collect();
     let risks = standalone_findings(state, false);
@@ -18,11 +18,11 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
         return placeholder("why");
     }
     let content = html! {
-        @for chain in &incidents {
-            @if incidents.len() > 1 || chain.recurrence.is_some() {
-                h3 { "Incident " (chain.incident) @if let Some(again) = &chain.recurrence { ", " (again) } }
+        @for incident in &incidents {
+            @if incidents.len() > 1 || incident.recurrence.is_some() {
+                h3 { "Incident " (incident.incident) @if let Some(again) = &incident.recurrence { ", " (again) } }
             }
-            (render_trees(state, &chain.findings, Some(&chain.root)))
+            (render_trees(state, &incident.findings, Some(&incident.root)))
         }
         @if !risks.is_empty() {
             @if !incidents.is_empty() { h3 { "Also open" } }
@@ -55,7 +55,7 @@ pub(super) fn advice(ctx: &PageContext<'_>) -> Markup {
 /// Returns the findings that belong to no incident: only advice, or everything but advice.
 fn standalone_findings(state: &ClusterStateJson, advice: bool) -> Vec<FindingKeyJson> {
     let is_standalone =
-        |finding: &&OpenFindingJson| !state.incidents.iter().any(|chain| chain.findings.contains(&finding.key));
+        |finding: &&OpenFindingJson| !state.incidents.iter().any(|incident| incident.findings.contains(&finding.key));
     let matching = state
         .findings
         .iter()

@@ -55,7 +55,8 @@ pub(super) fn capitalize(text: &str) -> String {
         return text.to_owned();
     }
     let mut chars = text.chars();
-    chars.next().map_or_else(String::new, |first| first.to_uppercase().chain(chars).collect())
+    let Some(initial) = chars.next() else { return String::new() };
+    initial.to_uppercase().chain(chars).collect()
 }
 
 /// Renders backticked spans as `<code>`.
@@ -98,7 +99,7 @@ pub(super) fn step(text: &str) -> Markup {
         let colon = before.trim_end().ends_with(':');
         announced = colon || (announced && !before.contains('.'));
         let copyable = (announced || is_instruction(before, code, after)) && code.contains(' ');
-        let after_punctuation = after.strip_prefix(['.', ',']).filter(|_| copyable);
+        let after_punctuation = if copyable { after.strip_prefix(['.', ',']) } else { None };
         fragments.push(html! {
             @if copyable { (command(code, after_punctuation.is_some())) } @else { code { (code) } }
             (after_punctuation.unwrap_or(after))

@@ -11,7 +11,7 @@ use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     // Without the API, nodes cannot report, so the worker status is stale.
     let is_known = !matches!(ctx.state.headline.state, HealthLevel::Outage | HealthLevel::Unknown);
-    let workers = ctx.state.workers.as_ref().filter(|_| is_known);
+    let workers = if is_known { ctx.state.workers.as_ref() } else { None };
     let content = html! {
         div.scroll tabindex="0" role="group" aria-label="Layers by node" {
             table.grid {
@@ -37,28 +37,27 @@ fn layer_row(ctx: &PageContext<'_>, layer: StackLayer) -> Markup {
     let nodes = &ctx.watched.nodes;
     // A finding about the whole cluster belongs to no node's column.
     let cluster_cell = ctx.state.cell(layer, "cluster");
-    let cluster_cell = Some(cluster_cell)
-        .filter(|cluster_cell| cluster_cell.level != HealthLevel::Healthy && ctx.state.is_evaluated());
+    let has_cluster_row = cluster_cell.level != HealthLevel::Healthy && ctx.state.is_evaluated();
     let is_cause = cause_layer(ctx.state) == Some(layer);
     html! {
         tr {
-            th scope="row" rowspan=(1 + usize::from(cluster_cell.is_some())) data-cause[is_cause] { (layer.name()) }
+            th scope="row" rowspan=(1 + usize::from(has_cluster_row)) data-cause[is_cause] { (layer.name()) }
             @for node in nodes {
                 (cell(&ctx.state.cell(layer, node), 1, is_cause || worst_layer(ctx, node) == Some(layer)))
             }
         }
-        @if let Some(cluster_cell) = cluster_cell { tr.whole { (cell(&cluster_cell, nodes.len(), true)) } }
+        @if has_cluster_row { tr.whole { (cell(&cluster_cell, nodes.len(), true)) } }
     }
 }
 
 /// Returns the lowest layer of the root cause. `None` if defib is unsure or nothing is lost.
 fn cause_layer(state: &ClusterStateJson) -> Option<StackLayer> {
     let root = state.root.as_ref()?;
-    let is_known = state.headline.confidence.as_deref() != Some(CauseConfidence::Unsure.name());
-    let mut layers = state.layers().into_iter().chain([StackLayer::Vip]);
-    layers
-        .find(|layer| is_layer_fault(&root.finding, *layer))
-        .filter(|_| is_known && state.headline.state >= HealthLevel::Degraded)
+    let is_unsure = state.headline.confidence.as_deref() == Some(CauseConfidence::Unsure.name());
+    if is_unsure || state.headline.state < HealthLevel::Degraded {
+        return None;
+    }
+    state.layers().into_iter().chain([StackLayer::Vip]).find(|layer| is_layer_fault(&root.finding, *layer))
 }
 
 /// Returns the node's least healthy layer, the lowest among equals.

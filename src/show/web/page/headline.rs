@@ -8,13 +8,14 @@ use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let ClusterHeadline { state, affected, since_ms, .. } = &ctx.state.headline;
     let (level, title, sentence) = ctx.state.headline.summary();
+    let unhealthy_since_ms = if *state == HealthLevel::Healthy { None } else { *since_ms };
     html! {
         section #headline class={ "headline " (state) } data-live="" aria-label="State" {
             h1 #verdict aria-live="polite" {
                 span.state { (components::level_symbol(level)) " " span.word { (title) } }
                 " " span.sentence { (sentence) }
             }
-            @if let Some(since) = since_ms.filter(|_| *state != HealthLevel::Healthy) {
+            @if let Some(since) = unhealthy_since_ms {
                 p.since {
                     span.spoken { "For " } (components::ago(since, ctx.age, ctx.live)) span.spoken { ", " }
                     span.from { "since " (components::time(since)) }
@@ -29,7 +30,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
 /// Renders the acknowledgement, the owner, and links to the runbook and the report.
 fn contact_links(state: &ClusterStateJson) -> Markup {
     let ClusterHeadline { owner, runbook, .. } = &state.headline;
-    let worst = state.incidents.iter().find(|chain| Some(&chain.root) == state.root.as_ref());
+    let worst = state.incidents.iter().find(|incident| Some(&incident.root) == state.root.as_ref());
     let items = [
         state
             .acknowledgement
@@ -37,8 +38,8 @@ fn contact_links(state: &ClusterStateJson) -> Markup {
             .map(|ack| html! { "Seen by " b { (ack.name) } " at " (components::time(ack.at_ms)) }),
         owner.as_ref().map(|owner| html! { "Owner: " b { (owner) } }),
         runbook.as_deref().map(runbook_link),
-        worst.map(|chain| {
-            html! { a href=(urls::incident(&state.cluster, &chain.incident)) { "Report of " (chain.incident) } }
+        worst.map(|incident| {
+            html! { a href=(urls::incident(&state.cluster, &incident.incident)) { "Report of " (incident.incident) } }
         }),
     ];
     html! {

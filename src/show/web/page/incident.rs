@@ -17,7 +17,7 @@ const MAX_INDENT_DEPTH: usize = 4;
 /// Number of timeline entries that are not collapsed.
 const EVENTS_SHOWN: usize = 6;
 
-/// Renders the page. `all` are the cluster's incidents, newest first.
+/// Renders the page. `incidents` are the cluster's incidents, newest first.
 pub(in super::super) fn page(
     (watched, mode): (&WatchedCluster, OperatingMode),
     (tabs, age): (&[ClusterTab], PageAge),
@@ -28,7 +28,11 @@ pub(in super::super) fn page(
         html! { @if !statements.is_empty() { section.card { h2 { (heading) } (statement_list(class, statements)) } } }
     };
     let collapsed = |id: &str, heading: &str, class: &str, statements: &[ReportStatement]| {
-        html! { @if !statements.is_empty() { section { (details(id, &html! { (heading) }, &statement_list(class, statements))) } } }
+        html! {
+            @if !statements.is_empty() {
+                section { (details(id, &html! { (heading) }, &statement_list(class, statements))) }
+            }
+        }
     };
     let (first, later) = report.timeline.split_at(EVENTS_SHOWN.min(report.timeline.len()));
     let other_incidents: Vec<&IncidentEntry> =
@@ -100,11 +104,13 @@ fn header(report: &IncidentReport, age: PageAge) -> Markup {
 }
 
 fn summary_card(report: &IncidentReport) -> Markup {
-    let IncidentBrief { what_happened: happened, affected, cause, suspect_change: suspect, resolution: course } =
-        &report.brief;
+    let IncidentBrief { what_happened, affected, cause, suspect_change: suspect, resolution } = &report.brief;
     let end = if report.ended_ms.is_some() { "How it ended" } else { "So far" };
-    let facts =
-        [("What happened", std::slice::from_ref(happened)), ("Who was affected", affected.as_slice()), (end, course)];
+    let facts = [
+        ("What happened", std::slice::from_ref(what_happened)),
+        ("Who was affected", affected.as_slice()),
+        (end, resolution),
+    ];
     let title = cause.as_ref().map_or("", |statement| statement.text.trim_end_matches('.'));
     html! {
         section #summary.card {
@@ -112,7 +118,9 @@ fn summary_card(report: &IncidentReport) -> Markup {
             @for statement in &report.cause { (components::cause(&statement.text, title)) }
             @if let Some(statement) = suspect { p.beside { (components::inline_code(&statement.text)) } }
             dl.facts {
-                @for (label, values) in &facts { @if !values.is_empty() { dt { (label) } dd { (statement_list("plain", values)) } } }
+                @for (label, values) in &facts {
+                    @if !values.is_empty() { dt { (label) } dd { (statement_list("plain", values)) } }
+                }
             }
         }
     }
@@ -124,10 +132,12 @@ fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
     html! {
         ul class={ "statements " (class) } {
             @for statement in statements {
-                li class={ "depth-" (statement.depth.min(MAX_INDENT_DEPTH)) } title={ "Rows of the journal: " (rows(statement)) } {
+                @let depth = statement.depth.min(MAX_INDENT_DEPTH);
+                li class={ "depth-" (depth) } title={ "Rows of the journal: " (rows(statement)) } {
                     @if let Some(at_ms) = statement.at_ms { (components::time(at_ms)) " " }
                     @let starts_sentence = statement.depth == 0 && statement.at_ms.is_none();
-                    @let text = if starts_sentence { components::capitalize(&statement.text) } else { statement.text.clone() };
+                    @let text = &statement.text;
+                    @let text = if starts_sentence { components::capitalize(text) } else { text.clone() };
                     span { @if class == "commands" { (components::step(&text)) } @else { (components::inline_code(&text)) } }
                 }
             }

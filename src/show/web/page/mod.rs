@@ -1,10 +1,10 @@
 //! The dashboard's HTML pages. Each page works without JavaScript and shows its own age.
 //!
-//! Sections follow the order of an operator's questions: the state (`headline`), the cause and what to do (`now`),
-//! where (`grid`, `strip_rows`), why (`why`), and the collapsed details. A usable cluster also shows its uptime and
-//! outlook (`days`, `outlook`). The script only replaces whole sections with those of a newer page. The wording is that
-//! of `defib status` and `defib explain`. No state is shown by color alone. Data access and authorization are not
-//! handled here.
+//! Sections follow the order of an operator's questions: the state (`headline`), the cause and what to do
+//! (`next_steps`), where (`grid`, `strips`), why (`causes`), and the collapsed details. A usable cluster also shows
+//! `uptime` and `outlook`. The script only replaces whole sections with those of a newer page. The wording is that of
+//! `defib status` and `defib explain`. No state is shown by color alone. Data access and authorization are not handled
+//! here.
 
 mod blocked;
 mod causes;
@@ -151,10 +151,11 @@ pub(super) fn render_cluster(ctx: &PageContext<'_>) -> String {
     // open.
     let run = ctx.flash.and_then(|flash| flash.strip_suffix(super::forms::STARTED_SUFFIX));
     let run_finished = run.is_some() && run != next_steps::current_run_id(ctx);
+    let flash = if run_finished { None } else { ctx.flash };
     let sections = sections(ctx);
     let pick = |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
     let main = html! {
-        @if let Some(flash) = ctx.flash.filter(|_| !run_finished) { p.said role="status" data-said-of=[run] { (flash) } }
+        @if let Some(flash) = flash { p.said role="status" data-said-of=[run] { (flash) } }
         (pick(&["headline", "pauses"]))
         div.split {
             div.lead {

@@ -1,0 +1,132 @@
+//! The chronological sections of a postmortem: the hour before the incident, and its timeline.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use defib_engine::finding::FindingKey;
+use defib_engine::time::UnixMs;
+use defib_journal::{RecordBody, RecordRow};
+
+use super::periods::{OutageSpan, StatePeriod};
+use super::{LOOKBACK_MS, PostmortemBuilder, node_name, statement};
+use crate::api::{HealthLevel, ReportStatement, group_by_key};
+use crate::history::{JournalHistory, RaisedFinding};
+use crate::report::status_screen::finding_title;
+use crate::report::timeline::{TimelineBuilder, TimelineEntry};
+
+const MAX_TIMELINE_LINES: usize = 60;
+
+impl PostmortemBuilder<'_> {
+    /// The findings that were open when the incident began.
+    fn open_before(&self) -> BTreeMap<FindingKey, RaisedFinding> {
+        let earlier = self.input.rows.iter().take_while(|row| row.at_ms < self.began_ms);
+        JournalHistory::from_rows(earlier).cluster(&self.input.context.cluster.name).open_findings()
+    }
+
+    /// What had been wrong for more than an hour before the incident, and what changed in that hour.
+    pub(super) fn preceding_events(&self) -> Vec<ReportStatement> {
+        let from_ms = self.began_ms - LOOKBACK_MS;
+        let earlier: Vec<&RecordRow> = self.input.rows.iter().take_while(|row| row.at_ms < self.began_ms).collect();
+        let open = self.open_before();
+        let long_open =
+            open.iter().filter(|(key, finding)| finding.at_ms < from_ms && HealthLevel::from_rule(key.rule).is_some());
+        let long_open = group_by_key(long_open.map(|(key, raised)| (key.rule, (node_name(key).unwrap_or(""), raised))));
+        let long_open = long_open.into_iter().map(|(rule, instances)| {
+            let (nodes, raised): (Vec<&str>, Vec<&RaisedFinding>) = instances.into_iter().unzip();
+            let since = raised.iter().map(|finding| finding.at_ms).min().unwrap_or(from_ms);
+            let text = format!("Open since {} UTC: {}", self.format_time(since), finding_title(rule, &nodes));
+            statement(text, raised.iter().map(|finding| finding.seq))
+        });
+        let hour = earlier.iter().copied().filter(|row| row.at_ms >= from_ms);
+        let mut lines = [self.narrate([].into_iter(), hour), self.changes_before()].concat();
+        lines.sort_by_key(|line| line.at_ms);
+        lines.splice(..0, long_open);
+        if lines.is_empty() {
+            let last_seq = earlier.last().map_or(self.first_last_seq[0], |row| row.seq);
+            lines.push(statement(
+                "Nothing changed, as far as the journal says".to_owned(),
+                [last_seq, self.first_last_seq[0]],
+            ));
+        }
+        lines
+    }
+
+    /// Renders `rows` as timeline statements, omitting what the rows in `prior` already said.
+    fn narrate<'r>(
+        &self,
+        prior: impl Iterator<Item = &'r RecordRow>,
+        rows: impl Iterator<Item = &'r RecordRow>,
+    ) -> Vec<ReportStatement> {
+        let mut timeline = TimelineBuilder::new(self.input.harmless_playbooks.clone(), false);
+        prior.for_each(|row| timeline.row(row));
+        timeline.drain_all();
+        let mut lines: Vec<ReportStatement> = Vec::new();
+        let to_statement = |sentence: TimelineEntry| {
+            let subject = if sentence.actor == "defib" { "defib " } else { "" };
+            ReportStatement {
+                at_ms: Some(sentence.at.0),
+                ..statement(format!("{subject}{}", sentence.text), sentence.rows)
+            }
+        };
+        for row in rows {
+            let statement_at_row =
+                |text: String| ReportStatement { at_ms: Some(row.at_ms), ..statement(text, [row.seq]) };
+            match &row.body {
+                RecordBody::Start(start) => {
+                    lines.push(statement_at_row(format!("defib {} starts in mode {}", start.version, start.mode)))
+                }
+                RecordBody::Stop(stop) => lines.push(statement_at_row(format!("defib stops: {}", stop.text))),
+                _ => timeline.row(row),
+            }
+            lines.extend(timeline.drain_settled(UnixMs(row.at_ms)).into_iter().map(to_statement));
+        }
+        lines.extend(timeline.drain_all().into_iter().map(to_statement));
+        lines.sort_by_key(|line| line.at_ms);
+        lines
+    }
+
+    /// From the first finding to the end of the incident, and to the end of its runs.
+    pub(super) fn timeline(&self, periods: &[StatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
+        let until_ms = self.until_ms();
+        let belongs = |row: &&RecordRow| row.at_ms <= until_ms || row.body.run().is_some();
+        let during = self.input.rows.iter().filter(|row| row.at_ms >= self.began_ms).filter(belongs);
+        let earlier = || self.input.rows.iter().take_while(|row| row.at_ms < self.began_ms);
+        let open: BTreeSet<i64> = self.open_before().values().map(|raised| raised.seq).collect();
+        let mut lines = self.narrate(earlier().filter(|row| open.contains(&row.seq)), during);
+        lines.extend(self.changes_during());
+        let statement_at = |ms: i64, text: String, rows: &[i64]| ReportStatement {
+            at_ms: Some(ms),
+            ..statement(text, rows.iter().copied())
+        };
+        for outage in outages {
+            let again = if outage.count > 1 { ", the first of several" } else { "" };
+            let ended = if outage.count > 1 { "The last of these outages" } else { "The outage" };
+            let begins = periods.iter().find(|period| period.from_ms == outage.from_ms);
+            if let Some(first) = begins {
+                lines.push(statement_at(
+                    outage.from_ms,
+                    format!("✗ An outage begins{again}. {}", first.sentence),
+                    &first.rows,
+                ));
+            }
+            let over = periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
+            if let Some(next) = over {
+                lines.push(statement_at(outage.until_ms, format!("✓ {ended} is over. {}", next.sentence), &next.rows));
+            }
+        }
+        if let Some(ended_ms) = self.ended_ms {
+            lines.push(statement_at(ended_ms, format!("{} is closed", self.input.incident), &self.first_last_seq[1..]));
+        }
+        lines.sort_by_key(|line| line.at_ms);
+        if lines.len() > MAX_TIMELINE_LINES {
+            let omitted: Vec<ReportStatement> =
+                lines.drain(MAX_TIMELINE_LINES / 2..lines.len() - MAX_TIMELINE_LINES / 2).collect();
+            let rows = omitted.iter().flat_map(|line| line.rows.clone());
+            let text = format!("{} more lines are left out here: `defib history` has them", omitted.len());
+            lines.insert(
+                MAX_TIMELINE_LINES / 2,
+                ReportStatement { at_ms: omitted.first().and_then(|line| line.at_ms), ..statement(text, rows) },
+            );
+        }
+        lines
+    }
+}
