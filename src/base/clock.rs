@@ -19,7 +19,10 @@ impl BootTime {
     /// Returns the time since `earlier`, or `None` if the machine has rebooted since. Zero if the uptime went
     /// backwards.
     pub fn duration_since(&self, earlier: &BootTime) -> Option<Duration> {
-        (self.id == earlier.id).then(|| self.uptime.saturating_sub(earlier.uptime))
+        if self.id != earlier.id {
+            return None;
+        }
+        Some(self.uptime.saturating_sub(earlier.uptime))
     }
 }
 

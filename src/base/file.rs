@@ -108,8 +108,11 @@ pub(crate) fn read_head(path: &Path) -> Result<String> {
 }
 
 pub(crate) fn first_line(text: &str) -> Result<&str> {
-    let line = text.lines().next().map(str::trim).filter(|line| !line.is_empty());
-    line.ok_or_else(|| Error::other("its first line is empty"))
+    let line = text.lines().next().unwrap_or_default().trim();
+    if line.is_empty() {
+        return Err(Error::other("its first line is empty"));
+    }
+    Ok(line)
 }
 
 /// Returns whether the file itself is unreadable, so that only systemd's copy from the start of this service is used.

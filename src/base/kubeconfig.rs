@@ -23,43 +23,44 @@ pub struct KubeconfigContext<'n> {
     pub user: Option<(&'n str, &'n YamlNode)>,
 }
 
-/// Resolves the context with this name, or the current one. Missing parts are reported to `walk`, each with advice.
+/// Resolves the context with this name, or the current one. Missing parts are reported to `reader`, each with advice.
 pub fn resolve_context<'n>(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     root: &'n YamlNode,
     requested: Option<&'n str>,
 ) -> Option<KubeconfigContext<'n>> {
-    walk.entries(root, "a kubeconfig")?;
+    reader.entries(root, "a kubeconfig")?;
     let current = root.get("current-context");
     let (name, position) = match (requested, current) {
         (Some(name), _) => (name, root.position),
-        (None, Some(node)) => (walk.text(node, "current-context")?, node.position),
+        (None, Some(node)) => (reader.text(node, "current-context")?, node.position),
         (None, None) => {
             let text = match available_names(root, "contexts") {
                 names if names.is_empty() => "it holds no context: name the kubeconfig of your cluster".to_owned(),
                 names => format!("no context is the current one; it has {names}: name one of them as context"),
             };
-            walk.error(root.position, text);
+            reader.error(root.position, text);
             return None;
         }
     };
-    let fields = find_named(walk, root, ("contexts", "context"), name, position)?;
+    let fields = find_named(reader, root, ("contexts", "context"), name, position)?;
     let Some(cluster) = fields.get("cluster") else {
-        walk.error(fields.position, format!("the context {} names no cluster", yaml::quote_value(name)));
+        reader.error(fields.position, format!("the context {} names no cluster", yaml::quote_value(name)));
         return None;
     };
-    let cluster = (walk.text(cluster, "cluster")?, cluster.position);
-    let cluster = (cluster.0, find_named(walk, root, ("clusters", "cluster"), cluster.0, cluster.1)?);
+    let cluster_name = reader.text(cluster, "cluster")?;
+    let cluster = (cluster_name, find_named(reader, root, ("clusters", "cluster"), cluster_name, cluster.position)?);
     let user = match fields.get("user") {
         Some(node) => {
-            let name = walk.text(node, "user")?;
-            Some((name, find_named(walk, root, ("users", "user"), name, node.position)?))
+            let name = reader.text(node, "user")?;
+            Some((name, find_named(reader, root, ("users", "user"), name, node.position)?))
         }
         None => None,
     };
     let context = KubeconfigContext { name, fields, cluster, user };
     if let Some((key, position)) = find_redacted(&context) {
-        walk.error(position, format!("{key} is left out, as `kubectl config view` does it: add --raw to that command"));
+        reader
+            .error(position, format!("{key} is left out, as `kubectl config view` does it: add --raw to that command"));
         return None;
     }
     Some(context)
@@ -74,17 +75,28 @@ pub fn list_contexts(root: &YamlNode) -> impl Iterator<Item = (&str, Option<&str
 
 /// Returns the first key whose value kubectl has redacted. A token is irrelevant if there is a certificate.
 fn find_redacted(context: &KubeconfigContext<'_>) -> Option<(&'static str, yaml::SourcePosition)> {
-    let redacted = |map: &YamlNode, key: &'static str| {
-        let node = map.get(key)?;
-        let is_placeholder =
-            matches!(&node.value, YamlValue::Scalar(text) if ["DATA+OMITTED", "REDACTED"].contains(&text.as_str()));
-        is_placeholder.then_some((key, node.position))
-    };
-    redacted(context.cluster.1, "certificate-authority-data").or_else(|| {
-        let (_, user) = context.user?;
-        let token = redacted(user, "token").filter(|_| user.get("client-certificate").is_none());
-        redacted(user, "client-certificate-data").or_else(|| redacted(user, "client-key-data")).or(token)
-    })
+    if let Some(found) = find_placeholder(context.cluster.1, "certificate-authority-data") {
+        return Some(found);
+    }
+    let (_, user) = context.user?;
+    for key in ["client-certificate-data", "client-key-data"] {
+        if let Some(found) = find_placeholder(user, key) {
+            return Some(found);
+        }
+    }
+    if user.get("client-certificate").is_some() {
+        return None;
+    }
+    find_placeholder(user, "token")
+}
+
+/// Returns `key` and the position of its value, if that value is one of kubectl's placeholders for a secret.
+fn find_placeholder(map: &YamlNode, key: &'static str) -> Option<(&'static str, yaml::SourcePosition)> {
+    let node = map.get(key)?;
+    match &node.value {
+        YamlValue::Scalar(text) if ["DATA+OMITTED", "REDACTED"].contains(&text.as_str()) => Some((key, node.position)),
+        _ => None,
+    }
 }
 
 /// Parses a boolean as Kubernetes YAML does; `None` if `text` is not one.
@@ -102,7 +114,7 @@ pub fn parse_bool(text: &str) -> Option<bool> {
 
 /// Returns the value for `name` in a list such as `contexts: [{ name: NAME, context: … }]`.
 fn find_named<'n>(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     root: &'n YamlNode,
     (list, key): (&str, &str),
     name: &str,
@@ -114,20 +126,20 @@ fn find_named<'n>(
             names if names.is_empty() => format!("its {list} are empty"),
             names => format!("it has {names}"),
         };
-        walk.error(position, format!("there is no {key} {} in it; {available}", yaml::quote_value(name)));
+        reader.error(position, format!("there is no {key} {} in it; {available}", yaml::quote_value(name)));
         return None;
     };
     let Some(inner) = found.get(key) else {
-        walk.error(found.position, format!("the {key} {} is empty", yaml::quote_value(name)));
+        reader.error(found.position, format!("the {key} {} is empty", yaml::quote_value(name)));
         return None;
     };
-    walk.entries(inner, key)?;
+    reader.entries(inner, key)?;
     Some(inner)
 }
 
 fn list_items<'n>(root: &'n YamlNode, list: &str) -> &'n [YamlNode] {
     match root.get(list).map(|node| &node.value) {
-        Some(YamlValue::List(list_items)) => list_items,
+        Some(YamlValue::List(items)) => items,
         _ => &[],
     }
 }
@@ -148,13 +160,13 @@ mod tests {
     use super::*;
 
     fn resolve(text: &str, wanted: Option<&str>) -> Result<String, String> {
-        let walk = YamlReader::new(Path::new("config"), text);
-        let root = yaml::parse(&walk);
+        let reader = YamlReader::new(Path::new("config"), text);
+        let root = yaml::parse(&reader);
         let found = root.as_ref().and_then(|root| {
-            let found = resolve_context(&walk, root, wanted)?;
+            let found = resolve_context(&reader, root, wanted)?;
             Some(format!("{} {} {:?}", found.name, found.cluster.0, found.user.map(|(name, _)| name)))
         });
-        walk.finish(found).map_err(|problems| problems.0[0].message.clone())
+        reader.finish(found).map_err(|problems| problems.0[0].message.clone())
     }
 
     const ADMIN: &str = "

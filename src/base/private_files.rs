@@ -39,7 +39,10 @@ pub fn chown_to_dir_owner(file: &File, path: &Path) -> io::Result<()> {
 
 /// Returns the directory that contains `path`.
 pub fn parent_dir(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
 }
 
 /// Returns whether every user of this host may read the file; false if that cannot be determined.
@@ -72,11 +75,15 @@ pub fn write_files(files: &[(PathBuf, &str)]) -> Result<(), (PathBuf, io::Error)
     if let Some((path, _)) = files.iter().find(|(path, _)| path.is_dir()) {
         return Err((path.clone(), io::ErrorKind::IsADirectory.into()));
     }
-    let written: Vec<(&PathBuf, SiblingTempFile)> = files
-        .iter()
-        .map(|(path, text)| Ok((path, SiblingTempFile::write(path, text).map_err(|error| (path.clone(), error))?.0)))
-        .collect::<Result<_, _>>()?;
-    written.iter().try_for_each(|(path, temp)| std::fs::rename(&temp.0, path).map_err(|error| ((*path).clone(), error)))
+    let mut written = Vec::new();
+    for (path, text) in files {
+        let (temp, _) = SiblingTempFile::write(path, text).map_err(|error| (path.clone(), error))?;
+        written.push((path, temp));
+    }
+    for (path, temp) in written {
+        std::fs::rename(&temp.0, path).map_err(|error| (path.clone(), error))?;
+    }
+    Ok(())
 }
 
 /// A temporary file `.NAME.new` next to its destination. Dropping it deletes the file, unless it was renamed.

@@ -68,7 +68,10 @@ pub fn read_secret(path: &Path, kind: SecretKind) -> Result<String, SecretError>
         return Err(SecretError::Encrypted);
     }
     let line = file::first_line(&text)?;
-    find_error(line, kind).map_or_else(|| Ok(line.to_owned()), Err)
+    match find_error(line, kind) {
+        Some(error) => Err(error),
+        None => Ok(line.to_owned()),
+    }
 }
 
 fn find_error(line: &str, kind: SecretKind) -> Option<SecretError> {
@@ -95,7 +98,8 @@ fn find_error(line: &str, kind: SecretKind) -> Option<SecretError> {
 fn is_assignment(line: &str) -> bool {
     let line = line.strip_prefix("export ").unwrap_or(line);
     let Some((name, _)) = line.trim_end_matches('=').split_once('=') else { return false };
-    let (name, lowercase) = (name.trim_end(), name.to_ascii_lowercase());
+    let name = name.trim_end();
+    let lowercase = name.to_ascii_lowercase();
     let is_identifier = name.len() >= MIN_VARIABLE_BYTES && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     let is_uppercase = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     is_identifier && (is_uppercase || VARIABLE_KEYWORDS.iter().any(|keyword| lowercase.contains(keyword)))

@@ -101,7 +101,9 @@ impl SubsystemHealthReporter {
         let mut failures = lock_failures();
         let before = failures.remove(&self.id);
         let changed = before != current;
-        failures.extend(current.map(|failure| (self.id, failure)));
+        if let Some(failure) = current {
+            failures.insert(self.id, failure);
+        }
         changed
     }
 }

@@ -6,7 +6,7 @@ pub fn user_at_host(uid: u32) -> String {
     let name = passwd.lines().find_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
+        if fields.nth(1)?.parse() == Ok(uid) { Some(name.to_owned()) } else { None }
     });
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = name.unwrap_or_else(|| format!("uid {uid}"));

@@ -10,7 +10,10 @@ pub fn format_date_time(unix_ms: i64) -> String {
 /// `01:02:03Z`.
 pub fn format_time(unix_ms: i64) -> String {
     let formatted = format_date_time(unix_ms);
-    formatted.split_once('T').map_or_else(|| formatted.clone(), |(_, time)| time.to_owned())
+    match formatted.split_once('T') {
+        Some((_, time)) => time.to_owned(),
+        None => formatted,
+    }
 }
 
 fn system_time(unix_ms: i64) -> SystemTime {

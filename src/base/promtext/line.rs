@@ -32,14 +32,18 @@ pub(super) fn parse_sample<'l>(name: &'l str, rest: &'l [u8]) -> Option<Promethe
     let (labels, rest) = match rest.strip_prefix('{') {
         None => ("", rest),
         Some(inside) => {
-            inside.split_at_checked(find_closing_brace(inside)?).map(|(labels, rest)| (labels, &rest[1..]))?
+            let (labels, rest) = inside.split_at_checked(find_closing_brace(inside)?)?;
+            (labels, &rest[1..])
         }
     };
     let mut fields = rest.trim_end_matches('\r').split([' ', '\t']).filter(|field| !field.is_empty());
     let value = fields.next()?.parse().ok()?;
     // Only a timestamp in milliseconds may follow.
     let valid_timestamp = fields.next().is_none_or(|time| time.parse::<i64>().is_ok());
-    (valid_timestamp && fields.next().is_none()).then_some(PrometheusSample { name, value, labels })
+    if !valid_timestamp || fields.next().is_some() {
+        return None;
+    }
+    Some(PrometheusSample { name, value, labels })
 }
 
 /// Returns the offset of the first closing brace outside a label value.
@@ -70,8 +74,7 @@ fn next_label(text: &str) -> Option<(&str, &str, &str)> {
     Some((name.trim_end_matches([' ', '\t']), inside.get(..index)?, inside.get(index + 1..)?))
 }
 
-/// Resolves `\\`, `\"` and `
-/// `; any other escape is left unchanged.
+/// Resolves `\\`, `\"` and `\n`; any other escape is left unchanged.
 fn unescape(value: &str) -> Cow<'_, str> {
     if !value.contains('\\') {
         return Cow::Borrowed(value);

@@ -62,9 +62,9 @@ impl<'w> MetricsScanner<'w> {
         self.partial_line.clear();
     }
 
-    fn scan_line(&self, scan_line: &[u8], on_sample: &mut impl FnMut(PrometheusSample<'_>)) {
-        if scan_line.len() <= MAX_LINE_BYTES
-            && let Some((name, rest)) = self.filter.find(scan_line)
+    fn scan_line(&self, line: &[u8], on_sample: &mut impl FnMut(PrometheusSample<'_>)) {
+        if line.len() <= MAX_LINE_BYTES
+            && let Some((name, rest)) = self.filter.find(line)
             && let Some(sample) = line::parse_sample(name, rest)
         {
             on_sample(sample);

@@ -44,7 +44,7 @@ impl<'n> YamlMap<'n> {
     /// Returns the value of `key`; `None` if the key is missing or null.
     pub fn get(&self, key: &str) -> Option<&'n YamlNode> {
         let node = &self.entries.iter().find(|entry| entry.key == key)?.value;
-        (!matches!(node.value, YamlValue::Null)).then_some(node)
+        if matches!(node.value, YamlValue::Null) { None } else { Some(node) }
     }
 }
 
@@ -111,9 +111,11 @@ impl<'a> YamlReader<'a> {
             return None;
         };
         for entry in entries.iter().filter(|entry| !keys.contains(&entry.key.as_str())) {
-            let suggested = closest_match(&entry.key, keys.iter().copied());
-            let hint = suggested.map_or_else(String::new, |key| format!("; did you mean {key:?}"));
-            self.misspelled.borrow_mut().extend(suggested.map(|key| (node.position, key)));
+            let mut hint = String::new();
+            if let Some(key) = closest_match(&entry.key, keys.iter().copied()) {
+                hint = format!("; did you mean {key:?}");
+                self.misspelled.borrow_mut().insert((node.position, key));
+            }
             self.error(entry.position, format!("{label} has no key {}{hint}", quote_value(&entry.key)));
         }
         #[cfg(feature = "seen-keys")]
@@ -157,7 +159,11 @@ impl<'a> YamlReader<'a> {
 
     /// Reads a list with at most `max` items. A longer one is an error, and is not read.
     pub fn list_up_to<'n>(&self, node: &'n YamlNode, label: &str, max: usize) -> Option<&'n [YamlNode]> {
-        self.list(node, label).filter(|items| self.check_max_len(node, label, items.len(), max))
+        let items = self.list(node, label)?;
+        if !self.check_max_len(node, label, items.len(), max) {
+            return None;
+        }
+        Some(items)
     }
 
     /// Returns whether `entries` is at most `max`, and reports an error otherwise.

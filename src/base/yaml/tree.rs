@@ -75,80 +75,81 @@ fn find_lone_cr(source: &str) -> Option<SourcePosition> {
     Some(SourcePosition { line: before.matches('\n').count() + 1, column: before[line_start..].chars().count() + 1 })
 }
 
-/// Parses the source of `walk`. `None` if it is not YAML. Every error is reported to `walk`.
-pub fn parse(walk: &YamlReader<'_>) -> Option<YamlNode> {
-    if let Some(position) = find_lone_cr(walk.source()) {
-        walk.error(position, "a carriage return without a line feed; lines end with a line feed".to_owned());
+/// Parses the source of `reader`. `None` if it is not YAML. Every error is reported to `reader`.
+pub fn parse(reader: &YamlReader<'_>) -> Option<YamlNode> {
+    if let Some(position) = find_lone_cr(reader.source()) {
+        reader.error(position, "a carriage return without a line feed; lines end with a line feed".to_owned());
         return None;
     }
     let options = granit_parser::options! { flow_nesting_limit: MAX_DEPTH, block_nesting_limit: MAX_DEPTH };
-    let mut builder = YamlTreeBuilder { walk, stack: Vec::new(), root: None };
+    let mut builder = YamlTreeBuilder { reader, stack: Vec::new(), root: None };
     let mut documents = 0;
-    for next in Parser::new_from_str_with_options(walk.source(), options) {
+    for next in Parser::new_from_str_with_options(reader.source(), options) {
         let (event, span) = match next {
             Ok(next) => next,
             Err(error) => {
                 let position = marker_position(error.marker());
-                match (
-                    find_tab_indent(walk.source(), position.line),
-                    find_first_invisible(walk.source(), position.line),
-                ) {
-                    (Some(tab), _) => walk.error(tab, "indented with a tab; YAML wants spaces".to_owned()),
+                let tab = find_tab_indent(reader.source(), position.line);
+                let invisible = find_first_invisible(reader.source(), position.line);
+                match (tab, invisible) {
+                    (Some(tab), _) => reader.error(tab, "indented with a tab; YAML wants spaces".to_owned()),
                     // `YamlError::at` adds the character to the message.
-                    (None, Some(invisible)) => walk.error(invisible, "this is no YAML".to_owned()),
-                    (None, None) => walk.error(position, format!("this is no YAML: {}", error.info())),
+                    (None, Some(invisible)) => reader.error(invisible, "this is no YAML".to_owned()),
+                    (None, None) => reader.error(position, format!("this is no YAML: {}", error.info())),
                 }
                 return None;
             }
         };
         let position = marker_position(&span.start);
         if event.tag().is_some() || event.anchor_id().is_some() {
-            walk.error(position, "tags and anchors are not read here; write the value out".to_owned());
+            reader.error(position, "tags and anchors are not read here; write the value out".to_owned());
         }
         match event {
             Event::DocumentStart(..) => {
                 documents += 1;
                 if documents > 1 {
-                    walk.error(position, "a second document begins here; one file holds one".to_owned());
+                    reader.error(position, "a second document begins here; one file holds one".to_owned());
                     return builder.root;
                 }
             }
             Event::Scalar(text, style, ..) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null");
-                builder
-                    .push_value(position, if is_null { YamlValue::Null } else { YamlValue::Scalar(text.into_owned()) });
+                let value = if is_null { YamlValue::Null } else { YamlValue::Scalar(text.into_owned()) };
+                builder.push_value(position, value);
             }
             Event::SequenceStart(..) => builder.stack.push(BuilderFrame::List(position, Vec::new())),
             Event::MappingStart(..) => builder.stack.push(BuilderFrame::Map(position, MapFrame::default())),
             Event::SequenceEnd | Event::MappingEnd => builder.end_collection(),
             Event::Alias(_) => {
-                walk.error(position, "aliases are not read here; write the value out".to_owned());
+                reader.error(position, "aliases are not read here; write the value out".to_owned());
                 builder.push_value(position, YamlValue::Null);
             }
             _ => {}
         }
     }
     if builder.root.is_none() {
-        walk.file_error("is empty".to_owned());
+        reader.file_error("is empty".to_owned());
     }
     builder.root
 }
 
 /// The first tab in an indentation, up to the line where the parser failed: the parser fails only after the tab.
 fn find_tab_indent(source: &str, last_line: usize) -> Option<SourcePosition> {
-    source.lines().take(last_line).enumerate().find_map(|(index, line)| {
+    for (index, line) in source.lines().take(last_line).enumerate() {
         // Only spaces and tabs indent. Each has one byte, so the byte offset is the column.
         let text = line.trim_start_matches([' ', '\t']);
-        let column = line[..line.len() - text.len()].find('\t')?;
         let has_content = !text.is_empty() && !text.starts_with('#');
-        has_content.then_some(SourcePosition { line: index + 1, column: column + 1 })
-    })
+        if has_content && let Some(column) = line[..line.len() - text.len()].find('\t') {
+            return Some(SourcePosition { line: index + 1, column: column + 1 });
+        }
+    }
+    None
 }
 
 /// Like `find_tab_indent`, for an invisible character.
 fn find_first_invisible(source: &str, last_line: usize) -> Option<SourcePosition> {
-    let mut key_lines = source.lines().take(last_line).enumerate();
-    key_lines.find_map(|(index, line)| Some(SourcePosition { line: index + 1, column: find_invisible(line)?.0 }))
+    let mut lines = source.lines().take(last_line).enumerate();
+    lines.find_map(|(index, line)| Some(SourcePosition { line: index + 1, column: find_invisible(line)?.0 }))
 }
 
 fn marker_position(marker: &Marker) -> SourcePosition {
@@ -156,7 +157,7 @@ fn marker_position(marker: &Marker) -> SourcePosition {
 }
 
 struct YamlTreeBuilder<'w, 'a> {
-    walk: &'w YamlReader<'a>,
+    reader: &'w YamlReader<'a>,
     stack: Vec<BuilderFrame>,
     root: Option<YamlNode>,
 }
@@ -189,18 +190,18 @@ impl YamlTreeBuilder<'_, '_> {
         match self.stack.last_mut() {
             None => self.root = Some(node),
             Some(BuilderFrame::List(_, items)) => items.push(node),
-            Some(BuilderFrame::Map(_, map)) => map.push_node(self.walk, node),
+            Some(BuilderFrame::Map(_, map)) => map.push_node(self.reader, node),
         }
     }
 }
 
 impl MapFrame {
-    fn push_node(&mut self, walk: &YamlReader<'_>, node: YamlNode) {
+    fn push_node(&mut self, reader: &YamlReader<'_>, node: YamlNode) {
         let Some((key, position)) = self.pending_key.take() else {
             let key = match node.value {
                 YamlValue::Scalar(text) => Some(text),
                 _ => {
-                    walk.error(node.position, "a key is text".to_owned());
+                    reader.error(node.position, "a key is text".to_owned());
                     None
                 }
             };
@@ -209,7 +210,7 @@ impl MapFrame {
         };
         let Some(key) = key else { return };
         if let Some(line) = self.key_lines.get(&key) {
-            walk.error(position, format!("key {key:?} stands on line {line} already"));
+            reader.error(position, format!("key {key:?} stands on line {line} already"));
             return;
         }
         self.key_lines.insert(key.clone(), position.line);
@@ -224,9 +225,9 @@ mod tests {
     use super::*;
 
     fn first_error(source: &str) -> String {
-        let walk = YamlReader::new(Path::new("tab.yaml"), source);
-        let root = parse(&walk);
-        let problems = walk.finish(root).unwrap_err();
+        let reader = YamlReader::new(Path::new("tab.yaml"), source);
+        let root = parse(&reader);
+        let problems = reader.finish(root).unwrap_err();
         problems.to_string().lines().next().unwrap_or_default().to_owned()
     }
 
