@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use defib_base::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
 
 /// Parses a required path, relative to the directory of the configuration file.
-pub(super) fn parse_path(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PathBuf> {
-    walk.required(map, key).and_then(|node| walk.text(node, key)).map(|text| base_dir.join(text))
+pub(super) fn parse_path(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PathBuf> {
+    reader.required(map, key).and_then(|node| reader.text(node, key)).map(|text| base_dir.join(text))
 }
 
 /// Returns the base directory for relative paths of files that defib writes: the configuration's directory, or
@@ -21,25 +21,45 @@ pub(super) fn state_dir(base_dir: &Path) -> &Path {
     }
 }
 
+/// Parses the value of `key` as one of `keywords`.
+pub(super) fn parse_keyword<T: Copy>(
+    reader: &YamlReader<'_>,
+    node: &YamlNode,
+    key: &str,
+    keywords: &[(&'static str, T)],
+) -> Option<T> {
+    let find = |text: &str| keywords.iter().find(|(keyword, _)| *keyword == text).map(|(_, value)| *value);
+    reader.keyword(node.position, reader.text(node, key)?, key, find, keywords.iter().map(|(keyword, _)| *keyword))
+}
+
 /// Parses an address with a port; `port` is the default port.
 pub(super) fn parse_socket_addr(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     label: &str,
     port: Option<u16>,
 ) -> Option<SocketAddr> {
-    let text = walk.text(node, label)?;
-    let with_default_port = || port.and_then(|port| Some(SocketAddr::new(text.parse().ok()?, port)));
+    let text = reader.text(node, label)?;
     let expected = match port {
         Some(_) => "an address such as 192.0.2.1, 192.0.2.1:6443 or api.example.org",
         None => "an address with a port such as 192.0.2.1:9",
     };
-    let address = canonicalize_addr(with_default_port().map_or_else(|| walk.parse(node, label, expected), Some)?);
+    let address = if let Some(port) = port
+        && let Ok(ip) = text.parse::<IpAddr>()
+    {
+        SocketAddr::new(ip, port)
+    } else {
+        reader.parse::<SocketAddr>(node, label, expected)?
+    };
+    let address = canonicalize_addr(address);
     if address.port() == 0 {
-        walk.error(node.position, format!("{label} {address} has port 0"));
+        reader.error(node.position, format!("{label} {address} has port 0"));
         return None;
     }
-    check_unicast(walk, node.position, label, address.ip()).then_some(address)
+    if !check_unicast(reader, node.position, label, address.ip()) {
+        return None;
+    }
+    Some(address)
 }
 
 /// Canonicalizes an address: `::ffff:192.0.2.1` becomes 192.0.2.1. Applied to every address in the file, so that
@@ -59,14 +79,14 @@ pub(super) fn listeners_conflict(a: SocketAddr, b: SocketAddr) -> bool {
 
 /// Returns whether `address` is unicast, and reports a problem otherwise. Also rejects the obsolete form `::192.0.2.1`,
 /// which no machine uses.
-pub(super) fn check_unicast(walk: &YamlReader<'_>, position: SourcePosition, label: &str, address: IpAddr) -> bool {
+pub(super) fn check_unicast(reader: &YamlReader<'_>, position: SourcePosition, label: &str, address: IpAddr) -> bool {
     let unusable = match address {
         IpAddr::V4(address) => address.is_broadcast(),
         IpAddr::V6(address) => address.to_ipv4().is_some() && !address.is_loopback(),
     };
     let is_unicast = !(address.is_unspecified() || address.is_multicast() || unusable);
     if !is_unicast {
-        walk.error(position, format!("{label} {address} is not the address of one machine"));
+        reader.error(position, format!("{label} {address} is not the address of one machine"));
     }
     is_unicast
 }

@@ -98,26 +98,26 @@ impl fmt::Display for ProxmoxEndpoint {
 /// The hypervisors by name; `None` for an invalid entry.
 pub(super) type HypervisorsByName = Vec<(String, Option<HypervisorConfig>)>;
 
-/// Parses the map. Errors are reported to `walk`.
-pub(super) fn parse_hypervisors(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> HypervisorsByName {
-    let entries = walk.entries(node, "hypervisors").unwrap_or_default();
-    if !walk.check_max_len(node, "hypervisors", entries.len(), MAX_HYPERVISORS) {
+/// Parses the map. Errors are reported to `reader`.
+pub(super) fn parse_hypervisors(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> HypervisorsByName {
+    let entries = reader.entries(node, "hypervisors").unwrap_or_default();
+    if !reader.check_max_len(node, "hypervisors", entries.len(), MAX_HYPERVISORS) {
         return Vec::new();
     }
-    entries.iter().map(|entry| (entry.key.clone(), parse_hypervisor(walk, entry, base_dir))).collect()
+    entries.iter().map(|entry| (entry.key.clone(), parse_hypervisor(reader, entry, base_dir))).collect()
 }
 
-fn parse_hypervisor(walk: &YamlReader<'_>, entry: &YamlEntry, base_dir: &Path) -> Option<HypervisorConfig> {
+fn parse_hypervisor(reader: &YamlReader<'_>, entry: &YamlEntry, base_dir: &Path) -> Option<HypervisorConfig> {
     if let Some(SourcePosition { line, .. }) = find_secret(&entry.value) {
         let text = "a token's secret stands in this file: write it into a file of its own, and name that file with \
                     token-secret-file";
-        walk.file_error(format!("line {line}: {text}"));
+        reader.file_error(format!("line {line}: {text}"));
         return None;
     }
     let key = YamlNode { position: entry.position, value: YamlValue::Scalar(entry.key.clone()) };
-    let name = walk.name(&key, "hypervisor name");
-    let map = walk.map(&entry.value, "a hypervisor", &key_names(keys::HYPERVISOR))?;
-    let proxmox = walk.required(&map, "proxmox").and_then(|node| parse_proxmox(walk, node, base_dir));
+    let name = reader.name(&key, "hypervisor name");
+    let map = reader.map(&entry.value, "a hypervisor", &key_names(keys::HYPERVISOR))?;
+    let proxmox = reader.required(&map, "proxmox").and_then(|node| parse_proxmox(reader, node, base_dir));
     Some(HypervisorConfig { name: name?, proxmox: proxmox? })
 }
 
@@ -127,7 +127,7 @@ fn find_secret(node: &YamlNode) -> Option<SourcePosition> {
         YamlValue::Null => None,
         YamlValue::Scalar(text) => {
             let mut pieces = text.split(|c: char| !c.is_ascii_hexdigit() && c != '-');
-            (!text.contains('/') && pieces.any(is_uuid)).then_some(node.position)
+            if !text.contains('/') && pieces.any(is_uuid) { Some(node.position) } else { None }
         }
         YamlValue::List(items) => items.iter().find_map(find_secret),
         YamlValue::Map(entries) => entries.iter().find_map(|entry| find_secret(&entry.value)),
@@ -139,33 +139,37 @@ pub fn is_uuid(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
 }
 
-fn parse_proxmox(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ProxmoxConfig> {
-    let map = walk.map(node, "proxmox", &key_names(keys::PROXMOX))?;
-    let endpoints = walk.required(&map, "endpoints").and_then(|node| parse_endpoints(walk, node));
-    let read_token = parse_token(walk, &map, base_dir);
-    let trust = parse_trust(walk, node, &map, base_dir);
+fn parse_proxmox(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ProxmoxConfig> {
+    let map = reader.map(node, "proxmox", &key_names(keys::PROXMOX))?;
+    let endpoints = reader.required(&map, "endpoints").and_then(|node| parse_endpoints(reader, node));
+    let read_token = parse_token(reader, &map, base_dir);
+    let trust = parse_trust(reader, node, &map, base_dir);
     let write_token = match map.get("act") {
-        Some(node) => Some(
-            walk.map(node, "act", &key_names(keys::WRITE_TOKEN)).and_then(|map| parse_token(walk, &map, base_dir))?,
-        ),
+        Some(node) => {
+            let act = reader.map(node, "act", &key_names(keys::WRITE_TOKEN))?;
+            Some(parse_token(reader, &act, base_dir)?)
+        }
         None => None,
     };
     Some(ProxmoxConfig { endpoints: endpoints?, read_token: read_token?, write_token, trust: trust? })
 }
 
-fn parse_endpoints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<ProxmoxEndpoint>> {
-    let items = walk.list(node, "endpoints")?;
+fn parse_endpoints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<ProxmoxEndpoint>> {
+    let items = reader.list(node, "endpoints")?;
     if !(1..=MAX_ENDPOINTS).contains(&items.len()) {
-        walk.error(node.position, format!("{} endpoints are not 1 to {MAX_ENDPOINTS}", items.len()));
+        reader.error(node.position, format!("{} endpoints are not 1 to {MAX_ENDPOINTS}", items.len()));
         return None;
     }
-    let parsed: Vec<_> = items.iter().filter_map(|item| Some((parse_endpoint(walk, item)?, item.position))).collect();
-    walk.check_unique("endpoint", parsed.iter().map(|(endpoint, position)| (endpoint.to_string(), *position)));
-    (parsed.len() == items.len()).then(|| parsed.into_iter().map(|(endpoint, _)| endpoint).collect())
+    let parsed: Vec<_> = items.iter().filter_map(|item| Some((parse_endpoint(reader, item)?, item.position))).collect();
+    reader.check_unique("endpoint", parsed.iter().map(|(endpoint, position)| (endpoint.to_string(), *position)));
+    if parsed.len() != items.len() {
+        return None;
+    }
+    Some(parsed.into_iter().map(|(endpoint, _)| endpoint).collect())
 }
 
-fn parse_endpoint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEndpoint> {
-    let text = walk.text(node, "endpoint")?;
+fn parse_endpoint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEndpoint> {
+    let text = reader.text(node, "endpoint")?;
     let endpoint = parse_endpoint_url(text);
     if endpoint.is_none() {
         let reason = if text.starts_with("http://") {
@@ -173,7 +177,7 @@ fn parse_endpoint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEndpo
         } else {
             "is not an address such as https://pve1.example:8006"
         };
-        walk.error(node.position, format!("endpoint {} {reason}", quote_value(text)));
+        reader.error(node.position, format!("endpoint {} {reason}", quote_value(text)));
     }
     endpoint
 }
@@ -192,14 +196,14 @@ fn parse_endpoint_url(text: &str) -> Option<ProxmoxEndpoint> {
     Some(ProxmoxEndpoint { host: host.to_ascii_lowercase(), port })
 }
 
-fn parse_token(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTokenConfig> {
-    let id = walk.required(map, "token-id").and_then(|node| parse_token_id(walk, node));
-    walk.required(map, "token-secret-file");
-    Some(ProxmoxTokenConfig { id: id?, secret_file: parse_file_path(walk, map, "token-secret-file", base_dir)? })
+fn parse_token(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTokenConfig> {
+    let id = reader.required(map, "token-id").and_then(|node| parse_token_id(reader, node));
+    reader.required(map, "token-secret-file");
+    Some(ProxmoxTokenConfig { id: id?, secret_file: parse_file_path(reader, map, "token-secret-file", base_dir)? })
 }
 
-fn parse_token_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
-    let text = walk.text(node, "token-id")?;
+fn parse_token_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
+    let text = reader.text(node, "token-id")?;
     let (user, name) = text.split_once('!').unwrap_or((text, ""));
     let is_allowed = |c: char| c.is_ascii_graphic() && !"'\"\\/:=!".contains(c);
     let is_valid = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
@@ -209,7 +213,7 @@ fn parse_token_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
         Some((user, realm)) if is_valid(user) && is_valid(realm) && is_valid(name) => return Some(text.to_owned()),
         Some(_) => "has a character that Proxmox does not allow",
     };
-    walk.error(
+    reader.error(
         node.position,
         format!("token-id {} {reason}: write USER@REALM!NAME, such as defib@pve!watch", quote_value(text)),
     );
@@ -217,37 +221,47 @@ fn parse_token_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
 }
 
 /// Parses whichever of `ca-file` and `fingerprints` is present. `node` is the map itself.
-fn parse_trust(walk: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTrust> {
+fn parse_trust(reader: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTrust> {
     match (map.get("ca-file"), map.get("fingerprints")) {
-        (Some(_), None) => parse_file_path(walk, map, "ca-file", base_dir).map(ProxmoxTrust::Ca),
-        (None, Some(list)) => parse_fingerprints(walk, list).map(ProxmoxTrust::Fingerprints),
+        (Some(_), None) => parse_file_path(reader, map, "ca-file", base_dir).map(ProxmoxTrust::Ca),
+        (None, Some(list)) => parse_fingerprints(reader, list).map(ProxmoxTrust::Fingerprints),
         (None, None) => {
             let text = "proxmox has neither ca-file nor fingerprints: defib must know which certificates to accept";
-            walk.error(node.position, text.to_owned());
+            reader.error(node.position, text.to_owned());
             None
         }
         (Some(_), Some(list)) => {
-            walk.error(list.position, "fingerprints does not stand beside ca-file: leave one of them out".to_owned());
+            reader.error(list.position, "fingerprints does not stand beside ca-file: leave one of them out".to_owned());
             None
         }
     }
 }
 
-fn parse_fingerprints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<[u8; SHA256_BYTES]>> {
-    let items = walk.list(node, "fingerprints")?;
+fn parse_fingerprints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<[u8; SHA256_BYTES]>> {
+    let items = reader.list(node, "fingerprints")?;
     if !(1..=MAX_FINGERPRINTS).contains(&items.len()) {
-        walk.error(node.position, format!("{} fingerprints are not 1 to {MAX_FINGERPRINTS}", items.len()));
+        reader.error(node.position, format!("{} fingerprints are not 1 to {MAX_FINGERPRINTS}", items.len()));
         return None;
     }
-    let parsed: Vec<_> = items.iter().filter_map(|item| parse_fingerprint(walk, item)).collect();
-    (parsed.len() == items.len()).then_some(parsed)
+    let parsed: Vec<_> = items.iter().filter_map(|item| parse_fingerprint(reader, item)).collect();
+    if parsed.len() != items.len() {
+        return None;
+    }
+    Some(parsed)
+}
+
+/// Parses exactly two hex digits.
+fn parse_hex_byte(pair: &str) -> Option<u8> {
+    if pair.len() != 2 || pair.starts_with('+') {
+        return None;
+    }
+    u8::from_str_radix(pair, 16).ok()
 }
 
 /// `AB:CD:…`, 32 bytes in all.
-fn parse_fingerprint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA256_BYTES]> {
-    let text = walk.text(node, "fingerprint")?;
-    let byte = |pair: &str| u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2 && !pair.starts_with('+'));
-    let bytes: Option<Vec<u8>> = text.split(':').map(byte).collect();
+fn parse_fingerprint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA256_BYTES]> {
+    let text = reader.text(node, "fingerprint")?;
+    let bytes: Option<Vec<u8>> = text.split(':').map(parse_hex_byte).collect();
     let length = bytes.as_ref().map(Vec::len);
     let parsed = bytes.and_then(|bytes| bytes.try_into().ok());
     if parsed.is_none() {
@@ -257,7 +271,7 @@ fn parse_fingerprint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA2
             "is not a SHA-256 such as AB:CD:…, with 32 pairs"
         };
         let command = "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem";
-        walk.error(node.position, format!("fingerprint {} {reason}: on the host, run {command}", quote_value(text)));
+        reader.error(node.position, format!("fingerprint {} {reason}: on the host, run {command}", quote_value(text)));
     }
     parsed
 }

@@ -136,7 +136,7 @@ pub struct ClusterConfig {
 pub struct ClusterApiConfig {
     /// The management cluster: its server, and a user with a client certificate.
     pub management: KubeconfigUser,
-    /// The namespace of the object `ClusterConfig`.
+    /// The namespace of the `Cluster` object.
     pub namespace: String,
     /// The name of that object.
     pub name: String,

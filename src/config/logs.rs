@@ -28,19 +28,19 @@ pub struct LogReceiverConfig {
 
 /// Parses the key. `listeners` holds the addresses of defib's other listeners.
 pub(super) fn parse_logs(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     listeners: &[SocketAddr],
 ) -> Option<LogReceiverConfig> {
-    let map = walk.map(node, "logs", &key_names(keys::LOGS))?;
-    let listen = walk.required(&map, "listen").and_then(|node| parse_listen_addr(walk, node, listeners));
+    let map = reader.map(node, "logs", &key_names(keys::LOGS))?;
+    let listen = reader.required(&map, "listen").and_then(|node| parse_listen_addr(reader, node, listeners));
     let mebibytes =
-        map.get("mebibytes").map_or(Some(DEFAULT_MEBIBYTES), |node| walk.count(node, "mebibytes", MAX_MEBIBYTES));
+        map.get("mebibytes").map_or(Some(DEFAULT_MEBIBYTES), |node| reader.count(node, "mebibytes", MAX_MEBIBYTES));
     Some(LogReceiverConfig { listen: listen?, max_bytes: (mebibytes? as u64) << 20 })
 }
 
-fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
-    let address = canonicalize_addr(walk.parse(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
+fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
+    let address = canonicalize_addr(reader.parse(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
     let reason = if address.port() == 0 {
         "has port 0: write a port from 1 to 65535"
     } else if address.ip().is_multicast() {
@@ -50,6 +50,6 @@ fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode, listeners: &[Socket
     } else {
         return Some(address);
     };
-    walk.error(node.position, format!("listen {address} {reason}"));
+    reader.error(node.position, format!("listen {address} {reason}"));
     None
 }

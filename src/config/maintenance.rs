@@ -12,6 +12,7 @@ use defib_base::yaml::{YamlMap, YamlNode, YamlReader, quote_value};
 use defib_engine::action::ActionClass;
 use defib_engine::maintenance::MaintenanceWindow;
 
+use super::fields::parse_keyword;
 use super::keys::{self, key_names};
 use super::time_zone::{self, ZoneOffsets};
 
@@ -23,26 +24,17 @@ const MINUTES_PER_DAY: u16 = 24 * 60;
 /// The largest UTC offset in use.
 const MAX_OFFSET_MINUTES: i32 = 14 * 60;
 
-/// Parses the list. Invalid windows are omitted and reported to `walk`.
-pub(super) fn parse_maintenance(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<MaintenanceWindow> {
-    let items = walk.list_up_to(node, "maintenance", MAX_WINDOWS).unwrap_or_default();
-    items.iter().filter_map(|item| parse_window(walk, item)).collect()
+/// Parses the list. Invalid windows are omitted and reported to `reader`.
+pub(super) fn parse_maintenance(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<MaintenanceWindow> {
+    let items = reader.list_up_to(node, "maintenance", MAX_WINDOWS).unwrap_or_default();
+    items.iter().filter_map(|item| parse_window(reader, item)).collect()
 }
 
-fn parse_window(walk: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
-    let map = walk.map(node, "a maintenance window", &key_names(keys::MAINTENANCE_WINDOW))?;
-    let days = walk.required(&map, "days").and_then(|node| parse_days(walk, node));
-    let hours = parse_time_range(walk, &map);
-    let blocks = walk.required(&map, "hold").and_then(|node| {
-        let find = |text: &str| BLOCKED_CLASSES.iter().find(|(keyword, _)| *keyword == text).map(|(_, class)| *class);
-        walk.keyword(
-            node.position,
-            walk.text(node, "hold")?,
-            "hold",
-            find,
-            BLOCKED_CLASSES.iter().map(|(keyword, _)| *keyword),
-        )
-    });
+fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
+    let map = reader.map(node, "a maintenance window", &key_names(keys::MAINTENANCE_WINDOW))?;
+    let days = reader.required(&map, "days").and_then(|node| parse_days(reader, node));
+    let hours = parse_time_range(reader, &map);
+    let blocks = reader.required(&map, "hold").and_then(|node| parse_keyword(reader, node, "hold", &BLOCKED_CLASSES));
     let days = days?;
     let hours = hours?;
     let day_names: Vec<&str> = DAYS.into_iter().zip(days).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
@@ -55,22 +47,26 @@ fn parse_window(walk: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWin
 }
 
 /// Parses a window that applies every day.
-pub(super) fn parse_quiet_hours(walk: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
-    parse_time_range(walk, &walk.map(node, "quiet", &key_names(keys::QUIET_HOURS))?)
+pub(super) fn parse_quiet_hours(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
+    parse_time_range(reader, &reader.map(node, "quiet", &key_names(keys::QUIET_HOURS))?)
 }
 
 /// Parses `from`, `to` and `offset` into a daily window.
-fn parse_time_range(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<MaintenanceWindow> {
-    let from = walk.required(map, "from").and_then(|node| parse_time_of_day(walk, node, "from", MINUTES_PER_DAY - 1));
-    let to = walk
+fn parse_time_range(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<MaintenanceWindow> {
+    let from =
+        reader.required(map, "from").and_then(|node| parse_time_of_day(reader, node, "from", MINUTES_PER_DAY - 1));
+    let to = reader
         .required(map, "to")
-        .and_then(|node| Some((parse_time_of_day(walk, node, "to", MINUTES_PER_DAY)?, node.position)));
-    let offset = map.get("offset").map_or_else(|| Some(fixed_offset(0)), |node| parse_time_zone(walk, node));
+        .and_then(|node| Some((parse_time_of_day(reader, node, "to", MINUTES_PER_DAY)?, node.position)));
+    let offset = match map.get("offset") {
+        Some(node) => parse_time_zone(reader, node),
+        None => Some(fixed_offset(0)),
+    };
     let from = from?;
     let (to, position) = to?;
     let (zone, name) = offset?;
     if from == to {
-        walk.error(position, "from and to are the same; a whole day is 00:00 to 24:00".to_owned());
+        reader.error(position, "from and to are the same; a whole day is 00:00 to 24:00".to_owned());
         return None;
     }
     let minutes = if to > from { to - from } else { MINUTES_PER_DAY - from + to };
@@ -87,35 +83,37 @@ fn parse_time_range(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Maintena
 }
 
 /// Parses the days on which the window begins, indexed from Monday.
-fn parse_days(walk: &YamlReader<'_>, node: &YamlNode) -> Option<[bool; 7]> {
-    let items = walk.list(node, "days")?;
+fn parse_days(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[bool; 7]> {
+    let items = reader.list(node, "days")?;
     if items.is_empty() {
-        walk.error(node.position, format!("days is empty; it lists some of {}", DAYS.join(", ")));
+        reader.error(node.position, format!("days is empty; it lists some of {}", DAYS.join(", ")));
         return None;
     }
     let mut days = [false; 7];
     let mut seen = Vec::new();
     for item in items {
-        let Some(text) = walk.text(item, "a day") else { continue };
+        let Some(text) = reader.text(item, "a day") else { continue };
         let find = |text: &str| DAYS.iter().position(|day| *day == text);
-        let Some(index) = walk.keyword(item.position, text, "day", find, DAYS.into_iter()) else { continue };
+        let Some(index) = reader.keyword(item.position, text, "day", find, DAYS.into_iter()) else { continue };
         if let Some(day) = days.get_mut(index) {
             *day = true;
         }
         seen.push((text, item.position));
     }
-    walk.check_unique("day", seen);
+    reader.check_unique("day", seen);
     Some(days)
 }
 
 /// Parses `02:30` into minutes after midnight.
-fn parse_time_of_day(walk: &YamlReader<'_>, node: &YamlNode, key: &str, max: u16) -> Option<u16> {
-    let text = walk.text(node, key)?;
-    let minute = parse_hh_mm(text).filter(|minute| *minute <= max);
-    if minute.is_none() {
-        walk.error(node.position, format!("{key} {} is not a time of the day such as 02:30", quote_value(text)));
+fn parse_time_of_day(reader: &YamlReader<'_>, node: &YamlNode, key: &str, max: u16) -> Option<u16> {
+    let text = reader.text(node, key)?;
+    if let Some(minute) = parse_hh_mm(text)
+        && minute <= max
+    {
+        return Some(minute);
     }
-    minute
+    reader.error(node.position, format!("{key} {} is not a time of the day such as 02:30", quote_value(text)));
+    None
 }
 
 /// Returns a fixed UTC offset and its name.
@@ -128,8 +126,8 @@ fn fixed_offset(minutes: i32) -> (ZoneOffsets, String) {
 }
 
 /// Parses `+01:00`, `-05:30`, `UTC` or `Europe/Berlin` into a time zone and its name.
-fn parse_time_zone(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(ZoneOffsets, String)> {
-    let text = walk.text(node, "offset")?;
+fn parse_time_zone(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(ZoneOffsets, String)> {
+    let text = reader.text(node, "offset")?;
     let signed = |sign: i32, rest: &str| Some(sign * i32::from(parse_hh_mm(rest)?));
     let minutes = match text.split_at_checked(1) {
         _ if text == "UTC" || text == "Z" => Some(0),
@@ -137,12 +135,18 @@ fn parse_time_zone(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(ZoneOffset
         Some(("-", rest)) => signed(-1, rest),
         _ => None,
     };
-    if let Some(minutes) = minutes.filter(|minutes| minutes.abs() <= MAX_OFFSET_MINUTES) {
+    if let Some(minutes) = minutes
+        && minutes.abs() <= MAX_OFFSET_MINUTES
+    {
         return Some(fixed_offset(minutes));
     }
-    let zone = time_zone::load_zone(text)
-        .map_err(|reason| walk.error(node.position, format!("offset {} {reason}", quote_value(text))));
-    Some((zone.ok()?, text.to_owned()))
+    match time_zone::load_zone(text) {
+        Ok(zone) => Some((zone, text.to_owned())),
+        Err(reason) => {
+            reader.error(node.position, format!("offset {} {reason}", quote_value(text)));
+            None
+        }
+    }
 }
 
 fn parse_hh_mm(text: &str) -> Option<u16> {
@@ -153,5 +157,9 @@ fn parse_hh_mm(text: &str) -> Option<u16> {
     }
     let hours: u16 = hours.parse().ok()?;
     let minutes: u16 = minutes.parse().ok()?;
-    (minutes < 60 && hours * 60 + minutes <= MINUTES_PER_DAY).then_some(hours * 60 + minutes)
+    let total = hours * 60 + minutes;
+    if minutes >= 60 || total > MINUTES_PER_DAY {
+        return None;
+    }
+    Some(total)
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use defib_base::yaml::{YamlNode, YamlReader, YamlValue};
 
-use super::fields::{canonicalize_addr, listeners_conflict};
+use super::fields::{canonicalize_addr, listeners_conflict, parse_keyword};
 use super::keys::{self, key_names};
 use super::notify::parse_file_path;
 
@@ -32,45 +32,39 @@ pub struct MetricsListenerConfig {
 pub(super) const DETAIL_LEVELS: [(&str, bool); 2] = [("compact", false), ("full", true)];
 
 /// Reads the key `metrics`.
-pub(super) fn parse_full_metrics(walk: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
-    let find = |text: &str| DETAIL_LEVELS.iter().find(|(keyword, _)| *keyword == text).map(|(_, full)| *full);
-    walk.keyword(
-        node.position,
-        walk.text(node, "metrics")?,
-        "metrics",
-        find,
-        DETAIL_LEVELS.iter().map(|(keyword, _)| *keyword),
-    )
+pub(super) fn parse_full_metrics(reader: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
+    parse_keyword(reader, node, "metrics", &DETAIL_LEVELS)
 }
 
 /// Reads the key `metrics-listen`. `listen` is the address of the dashboard.
 pub(super) fn parse_metrics_listener(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
     listen: Option<SocketAddr>,
 ) -> Option<MetricsListenerConfig> {
     if let YamlValue::Scalar(_) = node.value {
         return Some(MetricsListenerConfig {
-            address: parse_listen_addr(walk, node, listen)?,
+            address: parse_listen_addr(reader, node, listen)?,
             tls_files: None,
             token_file: None,
         });
     }
-    let map = walk.map(node, "metrics-listen", &key_names(keys::METRICS_LISTEN))?;
-    let address = walk.required(&map, "address").and_then(|node| parse_listen_addr(walk, node, listen));
+    let map = reader.map(node, "metrics-listen", &key_names(keys::METRICS_LISTEN))?;
+    let address = reader.required(&map, "address").and_then(|node| parse_listen_addr(reader, node, listen));
     if map.get("certificate").is_some() || map.get("key").is_some() {
-        walk.required(&map, "certificate");
-        walk.required(&map, "key");
+        reader.required(&map, "certificate");
+        reader.required(&map, "key");
     }
-    let [certificate, key, token] =
-        ["certificate", "key", "token-file"].map(|key| parse_file_path(walk, &map, key, base_dir));
-    Some(MetricsListenerConfig { address: address?, tls_files: certificate.zip(key), token_file: token })
+    let certificate = parse_file_path(reader, &map, "certificate", base_dir);
+    let key = parse_file_path(reader, &map, "key", base_dir);
+    let token_file = parse_file_path(reader, &map, "token-file", base_dir);
+    Some(MetricsListenerConfig { address: address?, tls_files: certificate.zip(key), token_file })
 }
 
-fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode, listen: Option<SocketAddr>) -> Option<SocketAddr> {
+fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listen: Option<SocketAddr>) -> Option<SocketAddr> {
     let expected = "an address with a port, such as 192.0.2.10:9871";
-    let address = canonicalize_addr(walk.parse(node, "metrics-listen", expected)?);
+    let address = canonicalize_addr(reader.parse(node, "metrics-listen", expected)?);
     let reason = if address.port() == 0 {
         "has port 0: write a port from 1 to 65535"
     } else if address.ip().is_multicast() {
@@ -80,6 +74,6 @@ fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode, listen: Option<Sock
     } else {
         return Some(address);
     };
-    walk.error(node.position, format!("metrics-listen {address} {reason}"));
+    reader.error(node.position, format!("metrics-listen {address} {reason}"));
     None
 }

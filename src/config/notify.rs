@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use defib_base::yaml::{YamlMap, YamlNode, YamlReader};
 use defib_engine::maintenance::MaintenanceWindow;
 
+use super::fields::parse_keyword;
 use super::keys::{self, key_names};
 use super::maintenance;
 
@@ -109,8 +110,10 @@ impl ReceiverConfig {
     /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
     /// reachable through the proxy.
     pub fn for_rehearsal(&self) -> Option<ReceiverConfig> {
-        (!matches!(self.kind, ReceiverKind::Alertmanager | ReceiverKind::Heartbeat))
-            .then(|| ReceiverConfig { proxy_host: None, ..self.clone() })
+        if matches!(self.kind, ReceiverKind::Alertmanager | ReceiverKind::Heartbeat) {
+            return None;
+        }
+        Some(ReceiverConfig { proxy_host: None, ..self.clone() })
     }
 }
 
@@ -159,24 +162,24 @@ impl ReceiverKind {
     }
 }
 
-/// Parses the list. Invalid receivers are omitted and reported to `walk`.
+/// Parses the list. Invalid receivers are omitted and reported to `reader`.
 pub(super) fn parse_receivers(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
     proxy_host: Option<&String>,
 ) -> Vec<ReceiverConfig> {
-    let items = walk.list_up_to(node, "notify", MAX_RECEIVERS).unwrap_or_default();
-    let receivers = items.iter().filter_map(|item| Some((parse_receiver(walk, item, base_dir)?, item.position)));
+    let items = reader.list_up_to(node, "notify", MAX_RECEIVERS).unwrap_or_default();
+    let receivers = items.iter().filter_map(|item| Some((parse_receiver(reader, item, base_dir)?, item.position)));
     let receivers: Vec<_> = receivers.collect();
-    walk.check_unique("receiver", receivers.iter().map(|(receiver, position)| (&receiver.name, *position)));
+    reader.check_unique("receiver", receivers.iter().map(|(receiver, position)| (&receiver.name, *position)));
     receivers.into_iter().map(|(receiver, _)| ReceiverConfig { proxy_host: proxy_host.cloned(), ..receiver }).collect()
 }
 
-fn parse_receiver(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ReceiverConfig> {
-    let map = walk.map(node, "a receiver", &key_names(keys::RECEIVER))?;
-    let name = walk.required(&map, "name").and_then(|node| walk.name(node, "name"));
-    let kind = walk.required(&map, "to").and_then(|node| parse_keyword(walk, node, "to", &RECEIVER_KINDS));
+fn parse_receiver(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ReceiverConfig> {
+    let map = reader.map(node, "a receiver", &key_names(keys::RECEIVER))?;
+    let name = reader.required(&map, "name").and_then(|node| reader.name(node, "name"));
+    let kind = reader.required(&map, "to").and_then(|node| parse_keyword(reader, node, "to", &RECEIVER_KINDS));
     let required_keys: &[&str] = match kind {
         Some(ReceiverKind::Command) => &["command"],
         Some(ReceiverKind::Telegram) => &["url-file", "chat"],
@@ -184,87 +187,88 @@ fn parse_receiver(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Op
         _ => &["url-file"],
     };
     for key in required_keys {
-        walk.required(&map, key);
+        reader.required(&map, key);
     }
-    let url_file = parse_file_path(walk, &map, "url-file", base_dir);
+    let url_file = parse_file_path(reader, &map, "url-file", base_dir);
     let receiver = ReceiverConfig {
         name: name?,
         kind: kind?,
         url_file,
-        token_file: parse_file_path(walk, &map, "token-file", base_dir),
-        secret_file: parse_file_path(walk, &map, "secret-file", base_dir),
-        ca_file: parse_file_path(walk, &map, "ca", base_dir),
-        quiet_hours: map.get("quiet").and_then(|node| maintenance::parse_quiet_hours(walk, node)),
-        seen_url_file: parse_file_path(walk, &map, "seen-url-file", base_dir),
-        people: map.get("people").map_or_else(Vec::new, |node| parse_string_list(walk, node, "people", MAX_PEOPLE)),
-        chat: map.get("chat").and_then(|node| parse_chat_id(walk, node)).unwrap_or_default(),
-        command: map.get("command").map_or_else(Vec::new, |node| parse_command(walk, node, base_dir)),
-        input: map.get("input").and_then(|node| parse_keyword(walk, node, "input", &INPUT_FORMATS)).unwrap_or_default(),
+        token_file: parse_file_path(reader, &map, "token-file", base_dir),
+        secret_file: parse_file_path(reader, &map, "secret-file", base_dir),
+        ca_file: parse_file_path(reader, &map, "ca", base_dir),
+        quiet_hours: map.get("quiet").and_then(|node| maintenance::parse_quiet_hours(reader, node)),
+        seen_url_file: parse_file_path(reader, &map, "seen-url-file", base_dir),
+        people: map.get("people").map_or_else(Vec::new, |node| parse_string_list(reader, node, "people", MAX_PEOPLE)),
+        chat: map.get("chat").and_then(|node| parse_chat_id(reader, node)).unwrap_or_default(),
+        command: map.get("command").map_or_else(Vec::new, |node| parse_command(reader, node, base_dir)),
+        input: map
+            .get("input")
+            .and_then(|node| parse_keyword(reader, node, "input", &INPUT_FORMATS))
+            .unwrap_or_default(),
         proxy_host: None,
     };
-    reject_unused_keys(walk, &map, &receiver);
+    reject_unused_keys(reader, &map, &receiver);
     Some(receiver)
 }
 
-fn reject_unused_keys(walk: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &ReceiverConfig) {
+fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &ReceiverConfig) {
     for (key, kinds) in KIND_SPECIFIC_KEYS {
-        if let Some(node) = map.get(key).filter(|_| !kinds.contains(&receiver.kind)) {
+        if let Some(node) = map.get(key)
+            && !kinds.contains(&receiver.kind)
+        {
             let mut names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
             let last = names.pop().unwrap_or_default();
             let others = if names.is_empty() { String::new() } else { names.join(", ") + " and " };
-            walk.error(node.position, format!("{key} is only for {others}{last}"));
+            reader.error(node.position, format!("{key} is only for {others}{last}"));
         }
     }
     for key in ["url-file", "ca"] {
-        if let Some(node) = map.get(key).filter(|_| receiver.kind == ReceiverKind::Command) {
-            walk.error(node.position, format!("a command takes no {key}: its program has its own configuration"));
+        if let Some(node) = map.get(key)
+            && receiver.kind == ReceiverKind::Command
+        {
+            reader.error(node.position, format!("a command takes no {key}: its program has its own configuration"));
         }
     }
-    if let Some(node) =
-        map.get("people").filter(|_| receiver.kind == ReceiverKind::Ntfy && map.get("seen-url-file").is_none())
+    if let Some(node) = map.get("people")
+        && receiver.kind == ReceiverKind::Ntfy
+        && map.get("seen-url-file").is_none()
     {
-        walk.error(node.position, "people needs seen-url-file: their buttons write to that topic".to_owned());
+        reader.error(node.position, "people needs seen-url-file: their buttons write to that topic".to_owned());
     }
-    if let Some(node) =
-        map.get("seen-url-file").filter(|_| receiver.url_file.is_some() && receiver.seen_url_file == receiver.url_file)
+    if let Some(node) = map.get("seen-url-file")
+        && receiver.url_file.is_some()
+        && receiver.seen_url_file == receiver.url_file
     {
-        walk.error(node.position, "seen-url-file names a second topic, not that of url-file".to_owned());
+        reader.error(node.position, "seen-url-file names a second topic, not that of url-file".to_owned());
     }
 }
 
-fn parse_keyword<T: Copy>(
-    walk: &YamlReader<'_>,
-    node: &YamlNode,
-    key: &str,
-    keywords: &[(&'static str, T)],
-) -> Option<T> {
-    let find = |text: &str| keywords.iter().find(|(keyword, _)| *keyword == text).map(|(_, value)| *value);
-    walk.keyword(node.position, walk.text(node, key)?, key, find, keywords.iter().map(|(keyword, _)| *keyword))
+fn parse_string_list(reader: &YamlReader<'_>, node: &YamlNode, key: &str, max: usize) -> Vec<String> {
+    let items = reader.list_up_to(node, key, max).unwrap_or_default();
+    items.iter().filter_map(|item| reader.text(item, &format!("each entry of {key}"))).map(str::to_owned).collect()
 }
 
-fn parse_string_list(walk: &YamlReader<'_>, node: &YamlNode, key: &str, max: usize) -> Vec<String> {
-    let items = walk.list_up_to(node, key, max).unwrap_or_default();
-    items.iter().filter_map(|item| walk.text(item, &format!("each entry of {key}"))).map(str::to_owned).collect()
-}
-
-fn parse_chat_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
-    let text = walk.text(node, "chat")?;
+fn parse_chat_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
+    let text = reader.text(node, "chat")?;
     let is_channel = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if text.parse::<i64>().is_err() && !text.strip_prefix('@').is_some_and(is_channel) {
-        walk.error(node.position, "chat is a chat's id, such as \"-1001234567890\", or \"@CHANNEL\"".to_owned());
+        reader.error(node.position, "chat is a chat's id, such as \"-1001234567890\", or \"@CHANNEL\"".to_owned());
     }
     Some(text.to_owned())
 }
 
 /// An executable with a slash in its name is relative to the configuration's directory. Any other is looked up in
 /// `PATH`.
-fn parse_command(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Vec<String> {
-    let Some(items) = walk.list(node, "command") else { return Vec::new() };
+fn parse_command(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Vec<String> {
+    let Some(items) = reader.list(node, "command") else { return Vec::new() };
     if items.is_empty() {
-        walk.error(node.position, "command is a program and its arguments, such as [apprise, -v]".to_owned());
+        reader.error(node.position, "command is a program and its arguments, such as [apprise, -v]".to_owned());
     }
-    let mut argv = parse_string_list(walk, node, "command", MAX_COMMAND_ARGS);
-    if let Some(program) = argv.first_mut().filter(|program| program.contains('/')) {
+    let mut argv = parse_string_list(reader, node, "command", MAX_COMMAND_ARGS);
+    if let Some(program) = argv.first_mut()
+        && program.contains('/')
+    {
         *program = base_dir.join(&*program).display().to_string();
     }
     argv
@@ -272,13 +276,18 @@ fn parse_command(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Vec
 
 /// Parses a path relative to the configuration's directory or to systemd's credentials directory. If systemd's variable
 /// is not set, the path keeps the variable's name, so that a later error shows it.
-pub(super) fn parse_file_path(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PathBuf> {
+pub(super) fn parse_file_path(
+    reader: &YamlReader<'_>,
+    map: &YamlMap<'_>,
+    key: &str,
+    base_dir: &Path,
+) -> Option<PathBuf> {
     let node = map.get(key)?;
-    let text = walk.text(node, key)?;
+    let text = reader.text(node, key)?;
     if text.contains("://") {
         // The line itself is not quoted, because it contains the secret.
         let line = node.position.line;
-        walk.file_error(format!(
+        reader.file_error(format!(
             "line {line}: {key} is the path of a file that holds the address, not the address itself"
         ));
         return None;

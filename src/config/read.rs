@@ -13,7 +13,7 @@ use defib_engine::threshold::ThresholdOverrides;
 
 use super::cluster::{self, GlobalSettings, ParsedCluster};
 use super::cross_checks::check_across_clusters;
-use super::fields::{canonicalize_addr, parse_socket_addr, state_dir};
+use super::fields::{canonicalize_addr, parse_keyword, parse_socket_addr, state_dir};
 use super::keys::{self, key_names};
 use super::{ClusterConfig, Config, OperatingMode};
 use super::{hypervisors, logs, metrics, notify, thresholds};
@@ -43,9 +43,9 @@ pub fn load_config(file: &Path) -> Result<Config, YamlErrors> {
 /// All other errors.
 pub fn load_config_without_clusters(file: &Path) -> Result<Config, YamlErrors> {
     let text = read_config_text(file)?;
-    let walk = YamlReader::new(file, &text);
-    let config = parse_document(&walk, file, false).map(|(config, ..)| config);
-    walk.finish(config)
+    let reader = YamlReader::new(file, &text);
+    let config = parse_document(&reader, file, false).map(|(config, ..)| config);
+    reader.finish(config)
 }
 
 /// Reads the file's text.
@@ -99,12 +99,12 @@ pub struct AllowedPlaybook {
 impl<'a> ParsedConfig<'a> {
     /// Parses `text` as the contents of `file`.
     pub fn new(file: &'a Path, text: &'a str) -> ParsedConfig<'a> {
-        let walk = YamlReader::new(file, text);
-        match parse_document(&walk, file, true) {
+        let reader = YamlReader::new(file, text);
+        match parse_document(&reader, file, true) {
             Some((config, allowed, playbooks_position)) => {
-                ParsedConfig { walk, config: Some(config), allowed, playbooks_position }
+                ParsedConfig { walk: reader, config: Some(config), allowed, playbooks_position }
             }
-            None => ParsedConfig { walk, config: None, allowed: Vec::new(), playbooks_position: None },
+            None => ParsedConfig { walk: reader, config: None, allowed: Vec::new(), playbooks_position: None },
         }
     }
 
@@ -118,101 +118,97 @@ impl<'a> ParsedConfig<'a> {
 }
 
 /// Returns the configuration, its allowed playbooks, and the position of the key `playbooks`. An invalid mode or
-/// address is replaced by its default, so that the rest is still checked; the error in `walk` rejects the file later.
+/// address is replaced by its default, so that the rest is still checked; the error in `reader` rejects the file later.
 /// If `require_clusters` is set, the file must contain a cluster.
 fn parse_document(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     file: &Path,
     require_clusters: bool,
 ) -> Option<(Config, Vec<AllowedPlaybook>, Option<SourcePosition>)> {
-    let root = yaml::parse(walk)?;
-    let map = walk.map(&root, "the file", &key_names(keys::TOP_LEVEL))?;
+    let root = yaml::parse(reader)?;
+    let map = reader.map(&root, "the file", &key_names(keys::TOP_LEVEL))?;
     let base_dir = file.parent().unwrap_or(Path::new(""));
-    let text = |key: &str| map.get(key).and_then(|node| walk.text(node, key));
-    let mode = parse_mode(walk, &map);
-    let listen = map.get("listen").map_or(Some(DEFAULT_LISTEN), |node| parse_listen_addr(walk, node));
+    let text = |key: &str| map.get(key).and_then(|node| reader.text(node, key));
+    let mode = parse_mode(reader, &map);
+    let listen = map.get("listen").map_or(Some(DEFAULT_LISTEN), |node| parse_listen_addr(reader, node));
     let metrics_listen =
-        map.get("metrics-listen").and_then(|node| metrics::parse_metrics_listener(walk, node, base_dir, listen));
-    let hosts = map.get("names").map_or_else(Vec::new, |node| parse_host_names(walk, node));
-    let network_checks = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(walk, node));
+        map.get("metrics-listen").and_then(|node| metrics::parse_metrics_listener(reader, node, base_dir, listen));
+    let host_names = map.get("names").map_or_else(Vec::new, |node| parse_host_names(reader, node));
+    let network_checks = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(reader, node));
     let defaults = ThresholdOverrides::default();
     let defaults =
-        map.get("thresholds").map_or(defaults.clone(), |node| thresholds::parse_thresholds(walk, node, &defaults));
-    let disruptive =
-        map.get("disruptive").map_or_else(DisruptionLimits::default, |node| parse_disruptive_limits(walk, node));
-    let notify =
-        map.get("notify").map_or_else(Vec::new, |node| notify::parse_receivers(walk, node, base_dir, hosts.first()));
-    let journal = state_dir(base_dir).join(text("journal").unwrap_or("journal"));
-    let playbooks = text("playbooks").map(|text| base_dir.join(text));
+        map.get("thresholds").map_or(defaults.clone(), |node| thresholds::parse_thresholds(reader, node, &defaults));
+    let disruptive_limits =
+        map.get("disruptive").map_or_else(DisruptionLimits::default, |node| parse_disruptive_limits(reader, node));
+    let receivers = map
+        .get("notify")
+        .map_or_else(Vec::new, |node| notify::parse_receivers(reader, node, base_dir, host_names.first()));
+    let journal_dir = state_dir(base_dir).join(text("journal").unwrap_or("journal"));
+    let playbooks_dir = text("playbooks").map(|text| base_dir.join(text));
     let hypervisors =
-        map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::parse_hypervisors(walk, node, base_dir));
-    let mut listeners: Vec<_> =
-        listen.into_iter().chain(metrics_listen.iter().map(|listener| listener.address)).collect();
-    let logs = map.get("logs").and_then(|node| logs::parse_logs(walk, node, &listeners));
+        map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::parse_hypervisors(reader, node, base_dir));
+    let mut listeners: Vec<SocketAddr> = Vec::new();
+    listeners.extend(listen);
+    listeners.extend(metrics_listen.as_ref().map(|listener| listener.address));
+    let logs = map.get("logs").and_then(|node| logs::parse_logs(reader, node, &listeners));
     listeners.extend(logs.map(|logs| logs.listen));
     let globals = GlobalSettings {
         base_dir,
         thresholds: &defaults,
         hypervisors: &hypervisors,
-        logs_dir: logs.map(|_| &*journal),
+        logs_dir: logs.map(|_| &*journal_dir),
     };
-    let clusters_node = if require_clusters { walk.required(&map, "clusters") } else { map.get("clusters") };
-    let parsed_clusters = clusters_node.map_or_else(Vec::new, |node| parse_clusters(walk, node, &globals));
-    check_across_clusters(walk, &parsed_clusters, &network_checks, &listeners);
+    let clusters_node = if require_clusters { reader.required(&map, "clusters") } else { map.get("clusters") };
+    let parsed_clusters = clusters_node.map_or_else(Vec::new, |node| parse_clusters(reader, node, &globals));
+    check_across_clusters(reader, &parsed_clusters, &network_checks, &listeners);
 
-    let mut allowed = Vec::new();
-    let mut clusters: Vec<ClusterConfig> = Vec::new();
-    for parsed in parsed_clusters {
-        let entries = parsed
-            .cluster
-            .allowed_playbooks
-            .iter()
-            .chain(&parsed.cluster.allowed_unproven)
-            .cloned()
-            .zip(parsed.allowed_positions);
-        let thresholds = &parsed.cluster.thresholds;
-        allowed.extend(entries.map(|(playbook, position)| AllowedPlaybook {
-            playbook,
-            position,
-            thresholds: thresholds.clone(),
-        }));
-        clusters.push(parsed.cluster);
-    }
+    let (clusters, allowed) = split_clusters(parsed_clusters);
     let network_checks = network_checks.into_iter().map(|(address, _)| address).collect();
-    Some((
-        Config {
-            file: file.to_owned(),
-            text: walk.source().to_owned(),
-            mode: mode.unwrap_or_default(),
-            journal_dir: journal,
-            listen: listen.unwrap_or(DEFAULT_LISTEN),
-            metrics_listen,
-            full_metrics: map.get("metrics").and_then(|node| metrics::parse_full_metrics(walk, node)).unwrap_or(false),
-            host_names: hosts,
-            playbooks_dir: playbooks,
-            network_checks,
-            disruptive_limits: disruptive,
-            receivers: notify,
-            logs,
-            hypervisors: hypervisors.into_iter().filter_map(|(_, hypervisor)| hypervisor).collect(),
-            clusters,
-        },
-        allowed,
-        map.get("playbooks").map(|node| node.position),
-    ))
+    let config = Config {
+        file: file.to_owned(),
+        text: reader.source().to_owned(),
+        mode: mode.unwrap_or_default(),
+        journal_dir,
+        listen: listen.unwrap_or(DEFAULT_LISTEN),
+        metrics_listen,
+        full_metrics: map.get("metrics").and_then(|node| metrics::parse_full_metrics(reader, node)).unwrap_or(false),
+        host_names,
+        playbooks_dir,
+        network_checks,
+        disruptive_limits,
+        receivers,
+        logs,
+        hypervisors: hypervisors.into_iter().filter_map(|(_, hypervisor)| hypervisor).collect(),
+        clusters,
+    };
+    Some((config, allowed, map.get("playbooks").map(|node| node.position)))
 }
 
-fn parse_mode(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {
+/// Returns the clusters, and the playbooks that they allow.
+fn split_clusters(parsed_clusters: Vec<ParsedCluster>) -> (Vec<ClusterConfig>, Vec<AllowedPlaybook>) {
+    let mut clusters = Vec::new();
+    let mut allowed = Vec::new();
+    for parsed in parsed_clusters {
+        let cluster = parsed.cluster;
+        let names = cluster.allowed_playbooks.iter().chain(&cluster.allowed_unproven);
+        for (name, position) in names.zip(parsed.allowed_positions) {
+            allowed.push(AllowedPlaybook { playbook: name.clone(), position, thresholds: cluster.thresholds.clone() });
+        }
+        clusters.push(cluster);
+    }
+    (clusters, allowed)
+}
+
+fn parse_mode(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {
     let Some(node) = map.get("mode") else { return Some(OperatingMode::default()) };
-    let find = |text: &str| MODES.iter().find(|(keyword, _)| *keyword == text).map(|(_, mode)| *mode);
-    walk.keyword(node.position, walk.text(node, "mode")?, "mode", find, MODES.iter().map(|(keyword, _)| *keyword))
+    parse_keyword(reader, node, "mode", &MODES)
 }
 
 /// Parses the reboot limits. Missing keys get their defaults.
-fn parse_disruptive_limits(walk: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
+fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
     let defaults = DisruptionLimits::default();
-    let Some(map) = walk.map(node, "disruptive", &key_names(keys::DISRUPTIVE)) else { return defaults };
-    let limit = |key: &str, default| map.get(key).and_then(|node| walk.limit(node, key)).unwrap_or(default);
+    let Some(map) = reader.map(node, "disruptive", &key_names(keys::DISRUPTIVE)) else { return defaults };
+    let limit = |key: &str, default| map.get(key).and_then(|node| reader.limit(node, key)).unwrap_or(default);
     DisruptionLimits {
         per_node: limit("per-node", defaults.per_node),
         per_fleet: limit("per-fleet", defaults.per_fleet),
@@ -225,58 +221,58 @@ fn parse_disruptive_limits(walk: &YamlReader<'_>, node: &YamlNode) -> Disruption
 /// The key or the value is invalid.
 pub fn override_disruptive_limit(disruptive: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
-    let walk = YamlReader::new(Path::new(&file), value);
-    let result = yaml::parse(&walk).and_then(|node| {
+    let reader = YamlReader::new(Path::new(&file), value);
+    let result = yaml::parse(&reader).and_then(|node| {
         match key {
-            "per-node" => disruptive.per_node = walk.limit(&node, key)?,
-            "per-fleet" => disruptive.per_fleet = walk.limit(&node, key)?,
-            _ => walk
+            "per-node" => disruptive.per_node = reader.limit(&node, key)?,
+            "per-fleet" => disruptive.per_fleet = reader.limit(&node, key)?,
+            _ => reader
                 .error(node.position, format!("no figure {key}; there are {}", key_names(keys::DISRUPTIVE).join(", "))),
         }
         Some(())
     });
-    walk.finish(result)
+    reader.finish(result)
 }
 
-fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
-    let address = canonicalize_addr(walk.parse(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
+fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
+    let address = canonicalize_addr(reader.parse(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
     if !address.ip().is_loopback() {
         let text = format!("listen {address} is reachable from outside; only a loopback address is served");
-        walk.error(node.position, text);
+        reader.error(node.position, text);
         return None;
     }
     Some(address)
 }
 
 /// Parses host names without ports.
-fn parse_host_names(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
-    let items = walk.list_up_to(node, "names", MAX_HOST_NAMES).unwrap_or_default();
+fn parse_host_names(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
+    let items = reader.list_up_to(node, "names", MAX_HOST_NAMES).unwrap_or_default();
     let parse_item = |node: &YamlNode| {
-        let name = walk.text(node, "name")?;
+        let name = reader.text(node, "name")?;
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
         if name.is_empty() || !name.chars().all(is_allowed) {
-            walk.error(node.position, format!("name {name} is no host's name, such as ops.example (without a port)"));
+            reader.error(node.position, format!("name {name} is no host's name, such as ops.example (without a port)"));
             return None;
         }
         Some((name.to_owned(), node.position))
     };
     let names: Vec<_> = items.iter().filter_map(parse_item).collect();
-    walk.check_unique("name", names.iter().map(|(name, position)| (name, *position)));
+    reader.check_unique("name", names.iter().map(|(name, position)| (name, *position)));
     names.into_iter().map(|(name, _)| name).collect()
 }
 
-fn parse_network_checks(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
-    let items = walk.list_up_to(node, "canaries", MAX_NETWORK_CHECKS).unwrap_or_default();
-    let parse_item = |node| parse_socket_addr(walk, node, "canary", None).map(|address| (address, node.position));
+fn parse_network_checks(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
+    let items = reader.list_up_to(node, "canaries", MAX_NETWORK_CHECKS).unwrap_or_default();
+    let parse_item = |node| parse_socket_addr(reader, node, "canary", None).map(|address| (address, node.position));
     let network_checks: Vec<_> = items.iter().filter_map(parse_item).collect();
-    walk.check_unique("canary", network_checks.iter().copied());
+    reader.check_unique("canary", network_checks.iter().copied());
     network_checks
 }
 
-fn parse_clusters(walk: &YamlReader<'_>, node: &YamlNode, globals: &GlobalSettings<'_>) -> Vec<ParsedCluster> {
-    let Some(items) = walk.list_up_to(node, "clusters", MAX_CLUSTERS) else { return Vec::new() };
+fn parse_clusters(reader: &YamlReader<'_>, node: &YamlNode, globals: &GlobalSettings<'_>) -> Vec<ParsedCluster> {
+    let Some(items) = reader.list_up_to(node, "clusters", MAX_CLUSTERS) else { return Vec::new() };
     if items.is_empty() {
-        walk.error(node.position, "clusters is empty; at least one is watched".to_owned());
+        reader.error(node.position, "clusters is empty; at least one is watched".to_owned());
     }
-    items.iter().filter_map(|item| cluster::parse_cluster(walk, item, globals)).collect()
+    items.iter().filter_map(|item| cluster::parse_cluster(reader, item, globals)).collect()
 }

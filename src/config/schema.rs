@@ -60,23 +60,25 @@ fn string_schema(pattern: &str) -> Value {
 
 /// Returns the schema of every finding's thresholds and delays.
 fn thresholds_schema() -> Value {
-    let threshold_schema =
-        |rule: &DiagnosisRule, key: &str| match rule.thresholds.iter().find(|threshold| threshold.name == key) {
-            Some(threshold) => match threshold.unit {
-                ThresholdUnit::Time => string_schema(DURATION_PATTERN),
-                ThresholdUnit::Count => {
-                    json!({ "type": "integer", "minimum": threshold.min, "maximum": threshold.max })
-                }
-                _ => json!({ "type": "number", "minimum": threshold.min, "maximum": threshold.max }),
-            },
-            // The other keys are durations: how long a condition must last before its finding opens or closes.
-            None => string_schema(DURATION_PATTERN),
-        };
-    let finding = |rule: &&'static DiagnosisRule| {
-        let keys: Map<String, Value> =
-            thresholds::threshold_keys(rule).map(|key| (key.to_owned(), threshold_schema(rule, key))).collect();
-        (rule.name.to_owned(), json!({ "type": "object", "additionalProperties": false, "properties": keys }))
-    };
-    let findings: Map<String, Value> = diagnosis::ALL_RULES.iter().map(finding).collect();
+    let findings: Map<String, Value> =
+        diagnosis::ALL_RULES.iter().map(|rule| (rule.name.to_owned(), finding_schema(rule))).collect();
     json!({ "type": "object", "additionalProperties": false, "properties": findings })
+}
+
+fn finding_schema(rule: &DiagnosisRule) -> Value {
+    let keys: Map<String, Value> =
+        thresholds::threshold_keys(rule).map(|key| (key.to_owned(), threshold_schema(rule, key))).collect();
+    json!({ "type": "object", "additionalProperties": false, "properties": keys })
+}
+
+fn threshold_schema(rule: &DiagnosisRule, key: &str) -> Value {
+    let Some(threshold) = rule.thresholds.iter().find(|threshold| threshold.name == key) else {
+        // The other keys are durations: how long a condition must last before its finding opens or closes.
+        return string_schema(DURATION_PATTERN);
+    };
+    match threshold.unit {
+        ThresholdUnit::Time => string_schema(DURATION_PATTERN),
+        ThresholdUnit::Count => json!({ "type": "integer", "minimum": threshold.min, "maximum": threshold.max }),
+        _ => json!({ "type": "number", "minimum": threshold.min, "maximum": threshold.max }),
+    }
 }

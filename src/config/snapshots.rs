@@ -31,32 +31,32 @@ pub struct SnapshotSchedule {
 
 /// Parses the key. `has_etcd` is whether the cluster has a certificate for etcd, which a snapshot needs.
 pub(super) fn parse_snapshots(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
     has_etcd: bool,
 ) -> Option<SnapshotSchedule> {
-    let map = walk.map(node, "snapshots", &key_names(keys::SNAPSHOTS))?;
+    let map = reader.map(node, "snapshots", &key_names(keys::SNAPSHOTS))?;
     if !has_etcd {
-        walk.error(
+        reader.error(
             node.position,
             "snapshots need the key \"etcd\" beside them: a certificate that etcd takes".to_owned(),
         );
     }
-    let interval = walk.required(&map, "every").and_then(|node| parse_interval(walk, node));
-    let keep = map.get("keep").map_or(Some(DEFAULT_KEEP), |node| walk.count(node, "keep", MAX_KEEP));
-    let dir = parse_path(walk, &map, "folder", state_dir(base_dir));
+    let interval = reader.required(&map, "every").and_then(|node| parse_interval(reader, node));
+    let keep = map.get("keep").map_or(Some(DEFAULT_KEEP), |node| reader.count(node, "keep", MAX_KEEP));
+    let dir = parse_path(reader, &map, "folder", state_dir(base_dir));
     Some(SnapshotSchedule { interval: interval?, keep: keep?, dir: dir? })
 }
 
-fn parse_interval(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
-    let text = walk.text(node, "every")?;
+fn parse_interval(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
+    let text = reader.text(node, "every")?;
     let Ok(interval) = humantime::parse_duration(text) else {
-        walk.error(node.position, format!("every {} is not a duration such as 6h or 1day", quote_value(text)));
+        reader.error(node.position, format!("every {} is not a duration such as 6h or 1day", quote_value(text)));
         return None;
     };
     if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&interval) {
-        walk.error(node.position, format!("every {} is not between 1m and 30 days", quote_value(text)));
+        reader.error(node.position, format!("every {} is not between 1m and 30 days", quote_value(text)));
         return None;
     }
     Some(interval)

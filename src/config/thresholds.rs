@@ -14,28 +14,28 @@ use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::threshold::{CLOSES_AFTER, MAX_DEBOUNCE, OPENS_AFTER, Threshold, ThresholdOverrides, ThresholdUnit};
 use defib_engine::time::HumanDuration;
 
-/// Parses overrides on top of `defaults`. Invalid values are omitted and reported to `walk`.
+/// Parses overrides on top of `defaults`. Invalid values are omitted and reported to `reader`.
 pub(super) fn parse_thresholds(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     defaults: &ThresholdOverrides,
 ) -> ThresholdOverrides {
     let mut thresholds = defaults.clone();
     let findings: Vec<&'static str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
-    let Some(map) = walk.map(node, "thresholds", &findings) else { return thresholds };
+    let Some(map) = reader.map(node, "thresholds", &findings) else { return thresholds };
     for rule in diagnosis::ALL_RULES {
         let Some(node) = map.get(rule.name) else { continue };
         let keys: Vec<&'static str> = threshold_keys(rule).collect();
-        let Some(map) = walk.map(node, "a finding", &keys) else { continue };
+        let Some(map) = reader.map(node, "a finding", &keys) else { continue };
         for key in keys {
             let Some(node) = map.get(key) else { continue };
-            let result = walk.text(node, key).map(|text| override_threshold(&mut thresholds, rule, key, text));
-            if let Some(Err(problem)) = result {
-                walk.error(node.position, problem);
+            let Some(text) = reader.text(node, key) else { continue };
+            if let Err(problem) = override_threshold(&mut thresholds, rule, key, text) {
+                reader.error(node.position, problem);
             }
         }
         for conflict in thresholds.order_violations(rule.thresholds) {
-            walk.error(node.position, format!("{}: {conflict}", rule.name));
+            reader.error(node.position, format!("{}: {conflict}", rule.name));
         }
     }
     thresholds
@@ -92,8 +92,10 @@ fn parse_threshold(threshold: &Threshold, text: &str) -> Result<f64, String> {
 
 fn parse_delay(rule: &DiagnosisRule, key: &str, text: &str) -> Result<Duration, String> {
     let expected = format!("a duration from 0s to {}", HumanDuration(MAX_DEBOUNCE));
-    let delay = parse_duration(text).filter(|delay| *delay <= MAX_DEBOUNCE);
-    delay.ok_or_else(|| format!("{}: {key} {} is not {expected}", rule.name, quote_value(text)))
+    match parse_duration(text) {
+        Some(delay) if delay <= MAX_DEBOUNCE => Ok(delay),
+        _ => Err(format!("{}: {key} {} is not {expected}", rule.name, quote_value(text))),
+    }
 }
 
 fn parse_duration(text: &str) -> Option<Duration> {

@@ -42,10 +42,14 @@ pub(super) fn load_zone(name: &str) -> Result<ZoneOffsets, TimeZoneError> {
     if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !name.chars().all(is_allowed) {
         return Err(TimeZoneError::Unknown);
     }
-    let dir = std::env::var_os(VARIABLE).filter(|dir| !dir.is_empty()).map_or(ZONEINFO_DIR.into(), PathBuf::from);
+    let dir = match std::env::var_os(VARIABLE) {
+        Some(dir) if !dir.is_empty() => PathBuf::from(dir),
+        _ => PathBuf::from(ZONEINFO_DIR),
+    };
     let missing = |_| if dir.is_dir() { TimeZoneError::Unknown } else { TimeZoneError::NoTzdata(dir.clone()) };
     let bytes = file::read_limited(&dir.join(name), MAX_FILE_BYTES).map_err(missing)?;
-    TimeZone::from_tz_data(&bytes).ok().as_ref().and_then(list_transitions).ok_or(TimeZoneError::Unknown)
+    let rules = TimeZone::from_tz_data(&bytes).map_err(|_| TimeZoneError::Unknown)?;
+    list_transitions(&rules).ok_or(TimeZoneError::Unknown)
 }
 
 fn list_transitions(rules: &TimeZone) -> Option<ZoneOffsets> {
@@ -64,7 +68,8 @@ fn list_transitions(rules: &TimeZone) -> Option<ZoneOffsets> {
             }
             zone.transitions.push((UnixMs(next_s * 1_000), next));
         }
-        (at_s, offset) = (next_s, next);
+        at_s = next_s;
+        offset = next;
     }
     Some(zone)
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU16;
 use defib_base::yaml::{YamlMap, YamlReader};
 use defib_engine::settings::VipProvider;
 
-use super::fields::parse_socket_addr;
+use super::fields::{parse_keyword, parse_socket_addr};
 
 pub(super) const PROVIDERS: [(&str, VipProvider); 4] = [
     ("talos", VipProvider::Talos),
@@ -81,22 +81,19 @@ impl fmt::Display for VipConfig {
 }
 
 /// Parses both keys of a cluster.
-pub(super) fn parse_vip(walk: &YamlReader<'_>, cluster: &YamlMap<'_>, default_port: u16) -> Option<VipConfig> {
+pub(super) fn parse_vip(reader: &YamlReader<'_>, cluster: &YamlMap<'_>, default_port: u16) -> Option<VipConfig> {
     let provider = cluster.get("vip-provider").and_then(|node| {
         if cluster.get("vip").is_none() {
-            walk.error(node.position, "vip-provider needs the key \"vip\" in its cluster".to_owned());
+            reader.error(node.position, "vip-provider needs the key \"vip\" in its cluster".to_owned());
         }
-        let find =
-            |text: &str| PROVIDERS.into_iter().find(|(keyword, _)| *keyword == text).map(|(_, provider)| provider);
-        let keywords = PROVIDERS.iter().map(|(keyword, _)| *keyword);
-        walk.keyword(node.position, walk.text(node, "vip-provider")?, "vip-provider", find, keywords)
+        parse_keyword(reader, node, "vip-provider", &PROVIDERS)
     });
     let node = cluster.get("vip")?;
-    let text = walk.text(node, "vip")?;
+    let text = reader.text(node, "vip")?;
     let (address, has_default_port) = match parse_dns_name(text) {
         Some((name, port)) => (VipAddress::Name(name, port.unwrap_or(default_port)), port.is_none()),
         None => (
-            VipAddress::Socket(parse_socket_addr(walk, node, "vip", Some(default_port))?),
+            VipAddress::Socket(parse_socket_addr(reader, node, "vip", Some(default_port))?),
             text.parse::<IpAddr>().is_ok(),
         ),
     };
@@ -116,8 +113,10 @@ fn parse_dns_name(text: &str) -> Option<(String, Option<u16>)> {
             && label.trim_matches('-') == label
     };
     let has_alphabetic_tld = name.rsplit('.').next()?.starts_with(|first: char| first.is_ascii_alphabetic());
-    (name.len() <= 253 && has_alphabetic_tld && name.split('.').all(is_label))
-        .then(|| (name.to_ascii_lowercase(), port))
+    if name.len() > 253 || !has_alphabetic_tld || !name.split('.').all(is_label) {
+        return None;
+    }
+    Some((name.to_ascii_lowercase(), port))
 }
 
 #[cfg(test)]

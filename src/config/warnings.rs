@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::{ClusterConfig, Config, NodeConfig, VipConfig};
+use super::{ClusterConfig, Config, VipConfig};
 
 impl Config {
     /// Returns the warnings, each with advice on how to fix it.
@@ -12,9 +12,11 @@ impl Config {
         for cluster in &self.clusters {
             let nodes = cluster.nodes.iter().map(|node| ("node", &node.name));
             let names = [("cluster", &cluster.name)].into_iter().chain(nodes);
-            messages.extend(names.filter_map(|(kind, name)| {
-                Some(format!("the {kind} {name:?} needs another name: {}", name_problem(name)?))
-            }));
+            for (kind, name) in names {
+                if let Some(problem) = name_problem(name) {
+                    messages.push(format!("the {kind} {name:?} needs another name: {problem}"));
+                }
+            }
         }
         messages.extend(shared_server_warnings(&self.clusters));
         messages.extend(defib_base::yaml::commented_value_warnings(&self.file, &self.text));
@@ -29,10 +31,12 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
     let mut messages = Vec::new();
     for cluster in clusters {
         let ports = [cluster.ports.apiserver, cluster.ports.etcd];
-        let servers = |node: &NodeConfig| ports.map(|port| SocketAddr::new(node.address, port));
-        for server in
-            cluster.vip.iter().filter_map(VipConfig::socket_addr).chain(cluster.nodes.iter().flat_map(servers))
-        {
+        let mut servers: Vec<SocketAddr> = Vec::new();
+        servers.extend(cluster.vip.as_ref().and_then(VipConfig::socket_addr));
+        for node in &cluster.nodes {
+            servers.extend(ports.map(|port| SocketAddr::new(node.address, port)));
+        }
+        for server in servers {
             let name = &cluster.name;
             let owner = *owners.entry(server).or_insert(&cluster.name);
             if owner != name && pairs.insert((owner, name)) {
@@ -50,7 +54,8 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
 fn name_problem(name: &str) -> Option<&'static str> {
     match name {
         "." | ".." => Some("a browser takes it for a folder, so the dashboard cannot show it"),
-        _ => name.starts_with('-').then_some("a command takes it for an option, because it begins with a dash"),
+        _ if name.starts_with('-') => Some("a command takes it for an option, because it begins with a dash"),
+        _ => None,
     }
 }
 

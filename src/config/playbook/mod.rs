@@ -102,8 +102,7 @@ fn is_builtin(playbook: &Playbook) -> bool {
 /// # Errors
 /// All errors within and between the files. At most 64 files of 256 KiB each are allowed.
 pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
-    let files = dir.map_or_else(|| Ok(Vec::new()), list_playbook_files)?;
-    Ok(parse_sources(builtin, false, &files)?.into_iter().map(|source| source.playbook).collect())
+    load_with_dir(builtin, false, dir)
 }
 
 /// Like [`load_playbooks`], with the playbooks of a recording instead of the built-in ones. They were in effect when
@@ -112,8 +111,15 @@ pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Ve
 /// # Errors
 /// As [`load_playbooks`].
 pub fn load_recorded(recorded: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
-    let files = dir.map_or_else(|| Ok(Vec::new()), list_playbook_files)?;
-    Ok(parse_sources(recorded, true, &files)?.into_iter().map(|source| source.playbook).collect())
+    load_with_dir(recorded, true, dir)
+}
+
+fn load_with_dir(builtin: &[(&str, &str)], recorded: bool, dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
+    let files = match dir {
+        Some(dir) => list_playbook_files(dir)?,
+        None => Vec::new(),
+    };
+    Ok(parse_sources(builtin, recorded, &files)?.into_iter().map(|source| source.playbook).collect())
 }
 
 /// Like [`load_playbooks`], with the source of each playbook. A directory in `paths` is expanded to its files.
@@ -137,24 +143,28 @@ fn parse_sources(
     recorded: bool,
     files: &[PathBuf],
 ) -> Result<Vec<PlaybookSource>, YamlErrors> {
-    let mut problems = Vec::new();
-    let mut collect_errors =
-        |result: Result<PlaybookSource, YamlErrors>| result.map_err(|errors| problems.extend(errors.0)).ok();
+    let mut problems: Vec<YamlError> = Vec::new();
     let mut sources: Vec<PlaybookSource> = Vec::new();
     for (name, text) in builtin {
-        sources.extend(collect_errors(read::parse_source(Path::new(&format!("shipped/{name}.yaml")), text, recorded)));
+        match read::parse_source(Path::new(&format!("shipped/{name}.yaml")), text, recorded) {
+            Ok(source) => sources.push(source),
+            Err(errors) => problems.extend(errors.0),
+        }
     }
     let mut custom: BTreeMap<String, PathBuf> = BTreeMap::new();
     for file in files {
-        let Some(source) = collect_errors(
-            yaml::read_text(file, MAX_FILE_BYTES).and_then(|text| read::parse_source(file, &text, false)),
-        ) else {
-            continue;
+        let parsed = yaml::read_text(file, MAX_FILE_BYTES).and_then(|text| read::parse_source(file, &text, false));
+        let source = match parsed {
+            Ok(source) => source,
+            Err(errors) => {
+                problems.extend(errors.0);
+                continue;
+            }
         };
         let name = source.playbook.name.clone();
         if let Some(existing) = custom.get(&name) {
             let text = format!("playbook {name} is in {} already", existing.display());
-            collect_errors(Err(YamlErrors(vec![YamlError::for_file(file, text)])));
+            problems.push(YamlError::for_file(file, text));
             continue;
         }
         custom.insert(name.clone(), file.clone());
@@ -165,7 +175,7 @@ fn parse_sources(
     }
     // A reference may point to a playbook that failed to parse, so unknown names are errors only if all files parsed.
     let all_parsed = problems.is_empty();
-    // A built-in playbook yields to a competing one (`preferred`), and recorded playbooks were in effect together.
+    // A built-in playbook yields to a competing one (`superseded_by`), and recorded playbooks were in effect together.
     let yields = |source: &PlaybookSource| {
         is_builtin(&source.playbook) || recorded && !custom.contains_key(&source.playbook.name)
     };
@@ -194,11 +204,14 @@ pub fn skipped_files_warning(dir: &Path) -> Option<String> {
     ignored.sort();
     let names = ignored.iter().take(MAX_SKIPPED_LISTED).filter_map(|path| path.file_name());
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
-    names.extend(
-        (ignored.len() > MAX_SKIPPED_LISTED).then(|| format!("and {} more", ignored.len() - MAX_SKIPPED_LISTED)),
-    );
+    if ignored.len() > MAX_SKIPPED_LISTED {
+        names.push(format!("and {} more", ignored.len() - MAX_SKIPPED_LISTED));
+    }
+    if names.is_empty() {
+        return None;
+    }
     let rule = "The name of a playbook ends with .yaml or .yml, and it lies in that folder itself";
-    (!names.is_empty()).then(|| format!("not read in {}: {}. {rule}", dir.display(), names.join(", ")))
+    Some(format!("not read in {}: {}. {rule}", dir.display(), names.join(", ")))
 }
 
 /// Editors, git and Kubernetes keep their own files under such names.

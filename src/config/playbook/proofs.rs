@@ -84,7 +84,10 @@ pub(super) fn proof_for(playbook: &Playbook, text: &str) -> PlaybookProof {
     let known = PROOFS.iter().find(|(known, _)| *known == name).map(|(_, proof)| *proof);
     let is_unmodified =
         builtin_text(name).is_some_and(|builtin| normalized_tokens(builtin).eq(normalized_tokens(text)));
-    known.filter(|_| is_unmodified).unwrap_or(playbook.proof)
+    match known {
+        Some(proof) if is_unmodified => proof,
+        _ => playbook.proof,
+    }
 }
 
 /// Returns the tokens without comments, and with a renamed key under its new name. An old copy therefore compares

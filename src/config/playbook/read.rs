@@ -54,14 +54,15 @@ pub fn parse_playbook(file: &Path, text: &str) -> Result<Playbook, YamlErrors> {
 /// Like [`parse_playbook`], with the source positions that the cross-playbook lint needs. A `recorded` playbook was in
 /// effect when recorded, so its timing values are not linted.
 pub(super) fn parse_source(file: &Path, text: &str, recorded: bool) -> Result<PlaybookSource, YamlErrors> {
-    let walk = YamlReader::new(file, text);
-    let source = parse_document(&walk, recorded).map(|(playbook, when_position, on_failure_position)| PlaybookSource {
-        playbook: Playbook { proof: proofs::proof_for(&playbook, text), source: text.to_owned(), ..playbook },
-        file: file.to_owned(),
-        when_position,
-        on_failure_position,
-    });
-    walk.finish(source)
+    let reader = YamlReader::new(file, text);
+    let source =
+        parse_document(&reader, recorded).map(|(playbook, when_position, on_failure_position)| PlaybookSource {
+            playbook: Playbook { proof: proofs::proof_for(&playbook, text), source: text.to_owned(), ..playbook },
+            file: file.to_owned(),
+            when_position,
+            on_failure_position,
+        });
+    reader.finish(source)
 }
 
 /// The keys of a playbook, in the order in which they are shown.
@@ -77,7 +78,9 @@ fn migrate_renamed_key(mut root: YamlNode) -> YamlNode {
     if let YamlValue::Map(entries) = &mut root.value
         && !entries.iter().any(|entry| entry.key == new)
     {
-        entries.iter_mut().filter(|entry| entry.key == old).for_each(|entry| new.clone_into(&mut entry.key));
+        for entry in entries.iter_mut().filter(|entry| entry.key == old) {
+            new.clone_into(&mut entry.key);
+        }
     }
     root
 }
@@ -95,115 +98,109 @@ pub fn deprecation_warning(playbook: &Playbook) -> Option<String> {
 }
 
 /// Returns the playbook and the positions of its `when` and `on-failure` keys.
-fn parse_document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, SourcePosition, SourcePosition)> {
-    let root = migrate_renamed_key(yaml::parse(walk)?);
-    let map = walk.map(&root, "a playbook", &PLAYBOOK_KEYS)?;
-    let name = walk.required(&map, "name").and_then(|node| walk.name(node, "name"));
-    let when_node = walk.required(&map, "when");
-    let when = when_node.and_then(|node| parse_when(walk, node));
-    let require = map.get("require").map_or_else(Vec::new, |node| parse_requirements(walk, node));
-    let steps = walk.required(&map, "steps").and_then(|node| parse_steps(walk, node));
+fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, SourcePosition, SourcePosition)> {
+    let root = migrate_renamed_key(yaml::parse(reader)?);
+    let map = reader.map(&root, "a playbook", &PLAYBOOK_KEYS)?;
+    let name = reader.required(&map, "name").and_then(|node| reader.name(node, "name"));
+    let when_node = reader.required(&map, "when");
+    let trigger = when_node.and_then(|node| parse_when(reader, node));
+    let when_position = when_node.map_or(root.position, |node| node.position);
+    let requirements = map.get("require").map_or_else(Vec::new, |node| parse_requirements(reader, node));
+    let steps = reader.required(&map, "steps").and_then(|node| parse_steps(reader, node));
     let read_only = steps
         .as_ref()
         .is_some_and(|steps| !steps.is_empty() && steps.iter().all(|step| step.class() == ActionClass::Harmless));
     if read_only {
-        for (key, node) in ["limits", "veto", "verify", "on-failure"].map(|key| (key, map.get(key))) {
-            if let Some(node) = node {
-                let text =
-                    format!("{key} is of no use: no step changes anything, so it runs once while its finding is open");
-                walk.error(node.position, text);
-            }
-        }
-        let name = name?;
-        let when = when?;
-        let steps = steps?;
-        let limits = PlaybookLimits::NONE;
-        let verify = Verification::NONE;
-        let veto = Duration::ZERO;
-        let on_failure = None;
-        let proof = PlaybookProof::Harmless;
-        let text = String::new();
+        reject_repair_keys(reader, &map);
         let playbook = Playbook {
-            name,
-            trigger: when,
-            requirements: require,
-            limits,
-            veto_window: veto,
-            steps,
-            verify,
-            on_failure,
-            proof,
-            source: text,
+            name: name?,
+            trigger: trigger?,
+            requirements,
+            limits: PlaybookLimits::NONE,
+            veto_window: Duration::ZERO,
+            steps: steps?,
+            verify: Verification::NONE,
+            on_failure: None,
+            proof: PlaybookProof::Harmless,
+            source: String::new(),
             repairs: None,
         };
-        let position = when_node.map_or(root.position, |node| node.position);
-        return Some((playbook, position, root.position));
+        return Some((playbook, when_position, root.position));
     }
-    let limits = walk.required(&map, "limits").and_then(|node| parse_limits(walk, node));
-    let veto = map.get("veto").map(|node| parse_veto(walk, node));
-    let verify = walk.required(&map, "verify").and_then(|node| parse_verify(walk, node));
+    let limits = reader.required(&map, "limits").and_then(|node| parse_limits(reader, node));
+    let veto = map.get("veto").map(|node| parse_veto(reader, node));
+    let verify = reader.required(&map, "verify").and_then(|node| parse_verify(reader, node));
     let on_failure_node = map.get("on-failure");
-    let on_failure = on_failure_node.and_then(|node| walk.name(node, "on-failure")).filter(|name| name != NOTIFY);
-    if let (Some((limits, cooldown)), Some((verify, _))) = (&limits, &verify)
-        && !recorded
-    {
-        cooldown_error(limits, verify).into_iter().for_each(|message| walk.error(*cooldown, message));
+    let on_failure = on_failure_node.and_then(|node| reader.name(node, "on-failure")).filter(|name| name != NOTIFY);
+    if !recorded && let Some((verify, within_position)) = &verify {
+        if let Some((limits, cooldown_position)) = &limits
+            && let Some(message) = cooldown_error(limits, verify)
+        {
+            reader.error(*cooldown_position, message);
+        }
+        if let Some(steps) = &steps
+            && let Some(message) = verify_timeout_error(steps, verify, &ThresholdOverrides::default())
+        {
+            reader.error(*within_position, message);
+        }
     }
-    if let (Some(steps), Some((verify, within))) = (&steps, &verify)
-        && !recorded
-    {
-        verify_timeout_error(steps, verify, &ThresholdOverrides::default())
-            .into_iter()
-            .for_each(|message| walk.error(*within, message));
-    }
+
     let steps = steps?;
     let disruptive = steps.iter().any(|step| step.class() >= ActionClass::Disruptive);
-    let veto = match veto {
+    let veto_window = match veto {
         Some(veto) => veto?,
         None if disruptive => DEFAULT_VETO,
         None => Duration::ZERO,
     };
-    let name = name?;
-    let when = when?;
-    let limits = limits?.0;
-    let verify = verify?.0;
-    let proof = PlaybookProof::default();
-    let text = String::new();
     let playbook = Playbook {
-        name,
-        trigger: when,
-        requirements: require,
-        limits,
-        veto_window: veto,
+        name: name?,
+        trigger: trigger?,
+        requirements,
+        limits: limits?.0,
+        veto_window,
         steps,
-        verify,
+        verify: verify?.0,
         on_failure,
-        proof,
-        source: text,
+        proof: PlaybookProof::default(),
+        source: String::new(),
         repairs: None,
     };
-    let position = |node: Option<&YamlNode>| node.map_or(root.position, |node| node.position);
-    Some((playbook, position(when_node), position(on_failure_node)))
+    Some((playbook, when_position, on_failure_node.map_or(root.position, |node| node.position)))
+}
+
+/// Reports the keys that have no effect in a read-only playbook.
+fn reject_repair_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>) {
+    for key in ["limits", "veto", "verify", "on-failure"] {
+        if let Some(node) = map.get(key) {
+            let text =
+                format!("{key} is of no use: no step changes anything, so it runs once while its finding is open");
+            reader.error(node.position, text);
+        }
+    }
 }
 
 /// Returns an error if a run could start while the previous one is still being verified.
 fn cooldown_error(limits: &PlaybookLimits, verify: &Verification) -> Option<String> {
     let cooldown = limits.cooldown;
     let verify_time = verify.max_duration();
-    (cooldown < verify_time).then(|| {
-        format!(
-            "cooldown {} is shorter than {}, verify's within and steady-for: a run could follow one still judged",
-            HumanDuration(cooldown),
-            HumanDuration(verify_time)
-        )
-    })
+    if cooldown >= verify_time {
+        return None;
+    }
+    Some(format!(
+        "cooldown {} is shorter than {}, verify's within and steady-for: a run could follow one still judged",
+        HumanDuration(cooldown),
+        HumanDuration(verify_time)
+    ))
 }
 
 /// Returns an error if the per-node limit could never be reached.
 fn limits_error(per_node: &RateLimit, per_cluster: &RateLimit) -> Option<String> {
     let node = per_node.count;
     let cluster = per_cluster.count;
-    (node > cluster).then(|| format!("per-node allows {node} runs, per-cluster only {cluster}"))
+    if node <= cluster {
+        return None;
+    }
+    Some(format!("per-node allows {node} runs, per-cluster only {cluster}"))
 }
 
 /// Lints a playbook's limits and timing against these thresholds. A file with such errors would be rejected.
@@ -212,11 +209,11 @@ pub fn lint_playbook(playbook: &Playbook, thresholds: &ThresholdOverrides) -> Ve
         return Vec::new();
     }
     let Playbook { limits, verify, steps, .. } = playbook;
-    let limits_problem = limits_error(&limits.per_node, &limits.per_cluster);
-    [limits_problem, cooldown_error(limits, verify), verify_timeout_error(steps, verify, thresholds)]
-        .into_iter()
-        .flatten()
-        .collect()
+    let mut errors = Vec::new();
+    errors.extend(limits_error(&limits.per_node, &limits.per_cluster));
+    errors.extend(cooldown_error(limits, verify));
+    errors.extend(verify_timeout_error(steps, verify, thresholds));
+    errors
 }
 
 /// Returns how long a verification must allow for the next probe result of this kind. These times must never grow,
@@ -244,82 +241,84 @@ pub fn verify_timeout_error(
     let (slowest_finding, clear_time) =
         verify.cleared.iter().map(time_to_clear).max_by_key(|(_, clear_time)| *clear_time)?;
     let minimum = slowest.settle_time() + clear_time;
-    (verify.within < minimum).then(|| {
-        format!(
-            "within {} is shorter than {}: {slowest} takes {} to work, and {} {} to be seen gone",
-            HumanDuration(verify.within),
-            HumanDuration(minimum),
-            HumanDuration(slowest.settle_time()),
-            slowest_finding,
-            HumanDuration(clear_time)
-        )
-    })
+    if verify.within >= minimum {
+        return None;
+    }
+    Some(format!(
+        "within {} is shorter than {}: {slowest} takes {} to work, and {} {} to be seen gone",
+        HumanDuration(verify.within),
+        HumanDuration(minimum),
+        HumanDuration(slowest.settle_time()),
+        slowest_finding,
+        HumanDuration(clear_time)
+    ))
 }
 
 /// Parses a duration; `0s` means no announcement.
-fn parse_veto(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
-    let text = walk.text(node, "veto")?;
+fn parse_veto(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
+    let text = reader.text(node, "veto")?;
     if humantime::parse_duration(text).is_ok_and(|duration| duration.is_zero()) {
         return Some(Duration::ZERO);
     }
-    let veto = walk.parse_duration(node.position, text, "veto")?;
+    let veto = reader.parse_duration(node.position, text, "veto")?;
     if veto > MAX_VETO {
-        walk.error(node.position, format!("veto {} is longer than {}", HumanDuration(veto), HumanDuration(MAX_VETO)));
+        reader.error(node.position, format!("veto {} is longer than {}", HumanDuration(veto), HumanDuration(MAX_VETO)));
         return None;
     }
     Some(veto)
 }
 
-fn parse_when(walk: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigger> {
-    let map = walk.map(node, "when", &["finding", "for"])?;
-    let finding = walk.required(&map, "finding").and_then(|node| parse_finding(walk, node, "finding"));
-    let for_ = required_duration(walk, &map, "for");
-    Some(PlaybookTrigger { finding: finding?, open_for: for_?.0 })
+fn parse_when(reader: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigger> {
+    let map = reader.map(node, "when", &["finding", "for"])?;
+    let finding = reader.required(&map, "finding").and_then(|node| parse_finding(reader, node, "finding"));
+    let open_for = required_duration(reader, &map, "for");
+    Some(PlaybookTrigger { finding: finding?, open_for: open_for?.0 })
 }
 
 /// Parses one finding or a list of findings. Empty if none could be parsed.
-fn parse_cleared(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static DiagnosisRule> {
+fn parse_cleared(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static DiagnosisRule> {
     let nodes = if let YamlValue::List(items) = &node.value { items.as_slice() } else { std::slice::from_ref(node) };
     if nodes.is_empty() || nodes.len() > MAX_CLEARED_FINDINGS {
-        walk.error(node.position, format!("cleared names 1 to {MAX_CLEARED_FINDINGS} findings"));
+        reader.error(node.position, format!("cleared names 1 to {MAX_CLEARED_FINDINGS} findings"));
         return Vec::new();
     }
     let parsed: Vec<_> =
-        nodes.iter().filter_map(|node| Some((parse_finding(walk, node, "cleared")?, node.position))).collect();
-    walk.check_unique("finding", parsed.iter().map(|(rule, position)| (rule.name, *position)));
+        nodes.iter().filter_map(|node| Some((parse_finding(reader, node, "cleared")?, node.position))).collect();
+    reader.check_unique("finding", parsed.iter().map(|(rule, position)| (rule.name, *position)));
     parsed.into_iter().map(|(rule, _)| rule).collect()
 }
 
-fn parse_finding(walk: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<&'static DiagnosisRule> {
+fn parse_finding(reader: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<&'static DiagnosisRule> {
     let names = diagnosis::ALL_RULES.iter().map(|rule| rule.name);
-    walk.keyword(node.position, walk.text(node, key)?, "finding", diagnosis::find_rule, names)
+    reader.keyword(node.position, reader.text(node, key)?, "finding", diagnosis::find_rule, names)
 }
 
-fn parse_requirements(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredCheck> {
-    let items = walk.list(node, "require").unwrap_or_default();
+fn parse_requirements(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredCheck> {
+    let items = reader.list(node, "require").unwrap_or_default();
     if items.len() > MAX_REQUIREMENTS {
-        walk.error(node.position, format!("{} requirements are more than {MAX_REQUIREMENTS}", items.len()));
+        reader.error(node.position, format!("{} requirements are more than {MAX_REQUIREMENTS}", items.len()));
         return Vec::new();
     }
     let parsed: Vec<_> =
-        items.iter().filter_map(|item| Some((parse_requirement(walk, item)?, item.position))).collect();
-    walk.check_unique("requirement", parsed.iter().map(|(requirement, position)| (requirement.check.name, *position)));
+        items.iter().filter_map(|item| Some((parse_requirement(reader, item)?, item.position))).collect();
+    reader
+        .check_unique("requirement", parsed.iter().map(|(requirement, position)| (requirement.check.name, *position)));
     parsed.into_iter().map(|(requirement, _)| requirement).collect()
 }
 
-fn parse_requirement(walk: &YamlReader<'_>, node: &YamlNode) -> Option<RequiredCheck> {
-    let (name, position, argument) = parse_named_item(walk, node, "a requirement", "name or name: duration")?;
+fn parse_requirement(reader: &YamlReader<'_>, node: &YamlNode) -> Option<RequiredCheck> {
+    let (name, position, argument) = parse_named_item(reader, node, "a requirement", "name or name: duration")?;
     let names = check::REQUIREMENTS.iter().map(|check| check.name);
-    let check = walk.keyword(position, name, "check", check::find_requirement, names)?;
+    let check = reader.keyword(position, name, "check", check::find_requirement, names)?;
     let duration = match (check.takes_duration, argument) {
         (false, None) => None,
-        (true, Some(argument)) => Some(walk.duration(argument, name)?),
+        (true, Some(argument)) => Some(reader.duration(argument, name)?),
         (true, None) => {
-            walk.error(position, format!("check {name} needs a duration, such as {name}: 5m"));
+            reader.error(position, format!("check {name} needs a duration, such as {name}: 5m"));
             return None;
         }
         (false, Some(argument)) => {
-            walk.error(argument.position, format!("check {name} takes no duration"));
+            reader.error(argument.position, format!("check {name} takes no duration"));
             return None;
         }
     };
@@ -328,7 +327,7 @@ fn parse_requirement(walk: &YamlReader<'_>, node: &YamlNode) -> Option<RequiredC
 
 /// Parses `name`, or the single-key map `name: value`.
 fn parse_named_item<'n>(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &'n YamlNode,
     label: &str,
     syntax: &str,
@@ -337,31 +336,33 @@ fn parse_named_item<'n>(
         YamlValue::Scalar(name) => Some((name, node.position, None)),
         YamlValue::Map(entries) => match entries.as_slice() {
             [entry] => {
-                let value = Some(&entry.value).filter(|node| !matches!(node.value, YamlValue::Null));
+                let value = if matches!(entry.value.value, YamlValue::Null) { None } else { Some(&entry.value) };
                 Some((&entry.key, entry.position, value))
             }
             _ => {
-                walk.error(node.position, format!("{label} is one {syntax}; each stands alone in the list"));
+                reader.error(node.position, format!("{label} is one {syntax}; each stands alone in the list"));
                 None
             }
         },
         YamlValue::Null | YamlValue::List(_) => {
-            walk.error(node.position, format!("{label} is {syntax}"));
+            reader.error(node.position, format!("{label} is {syntax}"));
             None
         }
     }
 }
 
 /// Returns the limits and the position of `cooldown`.
-fn parse_limits(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(PlaybookLimits, SourcePosition)> {
-    let map = walk.map(node, "limits", &["per-node", "per-cluster", "cooldown"])?;
-    let limit = |key| walk.required(&map, key).and_then(|node| Some((walk.limit(node, key)?, node.position)));
+fn parse_limits(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(PlaybookLimits, SourcePosition)> {
+    let map = reader.map(node, "limits", &["per-node", "per-cluster", "cooldown"])?;
+    let limit = |key| reader.required(&map, key).and_then(|node| Some((reader.limit(node, key)?, node.position)));
     let per_node = limit("per-node");
     let per_cluster = limit("per-cluster");
-    let cooldown = required_duration(walk, &map, "cooldown");
+    let cooldown = required_duration(reader, &map, "cooldown");
     let (per_node, position) = per_node?;
     let (per_cluster, _) = per_cluster?;
-    limits_error(&per_node, &per_cluster).into_iter().for_each(|message| walk.error(position, message));
+    if let Some(message) = limits_error(&per_node, &per_cluster) {
+        reader.error(position, message);
+    }
     let (cooldown, position) = cooldown?;
     Some((PlaybookLimits { per_node, per_cluster, cooldown }, position))
 }
@@ -376,89 +377,92 @@ const OVERRIDABLE_KEYS: [&str; 5] = ["for", "per-node", "per-cluster", "cooldown
 /// The key or the value is invalid.
 pub fn override_setting(playbook: &mut Playbook, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("{}.{key}", playbook.name);
-    let walk = YamlReader::new(Path::new(&file), value);
-    let result = yaml::parse(&walk).and_then(|node| {
+    let reader = YamlReader::new(Path::new(&file), value);
+    let result = yaml::parse(&reader).and_then(|node| {
         match key {
-            "per-node" => playbook.limits.per_node = walk.limit(&node, key)?,
-            "per-cluster" => playbook.limits.per_cluster = walk.limit(&node, key)?,
-            "cooldown" => playbook.limits.cooldown = walk.duration(&node, key)?,
-            "for" => playbook.trigger.open_for = walk.duration(&node, key)?,
-            "veto" => playbook.veto_window = parse_veto(&walk, &node)?,
-            _ => walk.error(node.position, format!("no figure {key}; there are {}", OVERRIDABLE_KEYS.join(", "))),
+            "per-node" => playbook.limits.per_node = reader.limit(&node, key)?,
+            "per-cluster" => playbook.limits.per_cluster = reader.limit(&node, key)?,
+            "cooldown" => playbook.limits.cooldown = reader.duration(&node, key)?,
+            "for" => playbook.trigger.open_for = reader.duration(&node, key)?,
+            "veto" => playbook.veto_window = parse_veto(&reader, &node)?,
+            _ => reader.error(node.position, format!("no figure {key}; there are {}", OVERRIDABLE_KEYS.join(", "))),
         }
         Some(())
     });
-    walk.finish(result)
+    reader.finish(result)
 }
 
-fn parse_steps(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> {
-    let items = walk.list(node, "steps")?;
+fn parse_steps(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> {
+    let items = reader.list(node, "steps")?;
     if items.is_empty() {
-        walk.error(node.position, "steps is empty; a playbook has at least one".to_owned());
+        reader.error(node.position, "steps is empty; a playbook has at least one".to_owned());
     }
     if items.len() > MAX_STEPS {
-        walk.error(node.position, format!("{} steps are more than {MAX_STEPS}", items.len()));
+        reader.error(node.position, format!("{} steps are more than {MAX_STEPS}", items.len()));
         return None;
     }
-    let steps: Vec<_> = items.iter().filter_map(|item| parse_step(walk, item)).collect();
+    let steps: Vec<_> = items.iter().filter_map(|item| parse_step(reader, item)).collect();
     let mutating = steps.iter().filter(|step| step.class() > ActionClass::Harmless).count();
     if mutating > 1 {
         // A run's limits and its verification are about one action. A second action needs its own playbook.
-        walk.error(node.position, format!("{mutating} steps change something; a playbook has one of them at most"));
+        reader.error(node.position, format!("{mutating} steps change something; a playbook has one of them at most"));
     }
-    (steps.len() == items.len()).then_some(steps)
+    if steps.len() != items.len() {
+        return None;
+    }
+    Some(steps)
 }
 
-fn parse_step(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
-    let (name, position, args) = parse_named_item(walk, node, "a step", "action or action: details")?;
-    let names = action::ACTION_SPECS.iter().map(|form| form.name);
-    let spec = walk.keyword(position, name, "action", action::find_action_spec, names)?;
+fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
+    let (name, position, args) = parse_named_item(reader, node, "a step", "action or action: details")?;
+    let names = action::ACTION_SPECS.iter().map(|spec| spec.name);
+    let spec = reader.keyword(position, name, "action", action::find_action_spec, names)?;
     match (&spec.syntax, args) {
         (ActionSyntax::NoArgs(action), None) => Some(action.clone()),
         (ActionSyntax::NoArgs(_), Some(args)) => {
-            walk.error(args.position, format!("action {name} takes no details"));
+            reader.error(args.position, format!("action {name} takes no details"));
             None
         }
         (ActionSyntax::WithDeadline(_), None) => {
-            walk.error(position, format!("action {name} needs {{ deadline: … }}"));
+            reader.error(position, format!("action {name} needs {{ deadline: … }}"));
             None
         }
         (ActionSyntax::WithDeadline(make), Some(args)) => {
-            let map = walk.map(args, spec.name, &["deadline"])?;
-            Some(make(required_duration(walk, &map, "deadline")?.0))
+            let map = reader.map(args, spec.name, &["deadline"])?;
+            Some(make(required_duration(reader, &map, "deadline")?.0))
         }
         (ActionSyntax::WithParameter(param), None) => {
-            walk.error(position, format!("action {name} needs {{ {}: …, deadline: … }}", param.key));
+            reader.error(position, format!("action {name} needs {{ {}: …, deadline: … }}", param.key));
             None
         }
         (ActionSyntax::WithParameter(param), Some(args)) => {
-            let map = walk.map(args, spec.name, &[param.key, "deadline"])?;
-            let keyword = walk.required(&map, param.key).and_then(|node| {
+            let map = reader.map(args, spec.name, &[param.key, "deadline"])?;
+            let keyword = reader.required(&map, param.key).and_then(|node| {
                 let find = |text: &str| param.allowed_values.iter().copied().find(|keyword| *keyword == text);
-                walk.keyword(
+                reader.keyword(
                     node.position,
-                    walk.text(node, param.key)?,
+                    reader.text(node, param.key)?,
                     param.key,
                     find,
                     param.allowed_values.iter().copied(),
                 )
             });
-            let deadline = required_duration(walk, &map, "deadline");
+            let deadline = required_duration(reader, &map, "deadline");
             (param.build)(keyword?, deadline?.0)
         }
     }
 }
 
 /// Returns the verification and the position of `within`.
-fn parse_verify(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Verification, SourcePosition)> {
-    let map = walk.map(node, "verify", &["cleared", "within", "steady-for"])?;
-    let cleared = walk.required(&map, "cleared").map(|node| parse_cleared(walk, node));
-    let within = required_duration(walk, &map, "within");
-    let steady_for = required_duration(walk, &map, "steady-for");
+fn parse_verify(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(Verification, SourcePosition)> {
+    let map = reader.map(node, "verify", &["cleared", "within", "steady-for"])?;
+    let cleared = reader.required(&map, "cleared").map(|node| parse_cleared(reader, node));
+    let within = required_duration(reader, &map, "within");
+    let steady_for = required_duration(reader, &map, "steady-for");
     if let Some((within, position)) = within
         && within < MIN_VERIFY_TIMEOUT
     {
-        walk.error(
+        reader.error(
             position,
             format!("within {} is shorter than {}", HumanDuration(within), HumanDuration(MIN_VERIFY_TIMEOUT)),
         );
@@ -467,7 +471,7 @@ fn parse_verify(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Verification,
     Some((Verification { cleared: cleared?, within, steady_for: steady_for?.0 }, position))
 }
 
-fn required_duration(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<(Duration, SourcePosition)> {
-    let node = walk.required(map, key)?;
-    Some((walk.duration(node, key)?, node.position))
+fn required_duration(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<(Duration, SourcePosition)> {
+    let node = reader.required(map, key)?;
+    Some((reader.duration(node, key)?, node.position))
 }

@@ -139,9 +139,14 @@ fn step_schema(spec: &ActionSpec) -> Value {
 /// Returns the schema of a step with a deadline and an optional second key.
 fn timed_step_schema(spec: &ActionSpec, param: Option<&ActionParameter>) -> Value {
     let deadline = json!({ "$ref": "#/$defs/duration", "description": "how long the call may take" });
-    let param = param.map(|param| (param.key, json!({ "enum": param.allowed_values })));
-    let (required, properties): (Vec<_>, BTreeMap<_, _>) =
-        param.into_iter().chain([("deadline", deadline)]).map(|(key, value)| (key, (key, value))).unzip();
+    let mut required: Vec<&str> = Vec::new();
+    let mut properties: BTreeMap<&str, Value> = BTreeMap::new();
+    if let Some(param) = param {
+        required.push(param.key);
+        properties.insert(param.key, json!({ "enum": param.allowed_values }));
+    }
+    required.push("deadline");
+    properties.insert("deadline", deadline);
     let value_schema = json!({
         "type": "object",
         "additionalProperties": false,
@@ -182,8 +187,8 @@ mod tests {
     }
 
     fn yaml_to_json(text: &str) -> Value {
-        let walk = YamlReader::new(Path::new("p.yaml"), text);
-        to_json(&parse(&walk).unwrap())
+        let reader = YamlReader::new(Path::new("p.yaml"), text);
+        to_json(&parse(&reader).unwrap())
     }
 
     /// Checks a value against a schema. It supports only the keywords that the schema uses; an unknown keyword fails.

@@ -40,7 +40,7 @@ pub(super) fn lint_set(
     }
     for (index, source) in sources.iter().enumerate() {
         let chain = escalation_chain(playbooks(), &source.playbook);
-        if chain.first().is_some_and(|first| first == chain.last().unwrap_or(first)) && chain.len() > 1 {
+        if chain.len() > 1 && chain.first() == chain.last() {
             report(source, source.on_failure_position, format!("an escalation in a circle: {}", chain.join(" → ")));
             continue;
         }
@@ -90,15 +90,16 @@ fn escalation_error(playbook: &Playbook, next: &Playbook) -> Option<String> {
             playbook.name, next.name
         ));
     }
-    (next.class() < playbook.class()).then(|| {
-        format!(
-            "an impossible escalation: {} is {}, {} only {}; the gentler comes first",
-            playbook.name,
-            playbook.class(),
-            next.name,
-            next.class()
-        )
-    })
+    if next.class() >= playbook.class() {
+        return None;
+    }
+    Some(format!(
+        "an impossible escalation: {} is {}, {} only {}; the gentler comes first",
+        playbook.name,
+        playbook.class(),
+        next.name,
+        next.class()
+    ))
 }
 
 /// Returns the names in the escalation chain that starts at `from`. In a cycle, the last name is a repetition.
