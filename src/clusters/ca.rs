@@ -163,6 +163,9 @@ impl CertificateAuthority {
         let public_key = client_key.public_key().ok_or(CaError::Cryptography)?;
         let issuer = subject_der(&self.certificate).ok_or(CaError::Cryptography)?;
         let group = group.map(|group| encode_attribute(ORGANIZATION, group)).unwrap_or_default();
+        let key_id = self.authority_key_extension();
+        let extensions =
+            encode_der(SEQUENCE, &[CLIENT_EXTENSIONS[0], CLIENT_EXTENSIONS[1], CLIENT_EXTENSIONS[2], &key_id]);
         let tbs = encode_der(
             SEQUENCE,
             &[
@@ -174,18 +177,7 @@ impl CertificateAuthority {
                 &encode_der(SEQUENCE, &[&encode_time(now - CLOCK_SKEW), &encode_time(not_after)]),
                 &encode_der(SEQUENCE, &[&group, &encode_attribute(COMMON_NAME, name)]),
                 public_key.as_ref(),
-                &encode_der(
-                    0xa3,
-                    &[&encode_der(
-                        SEQUENCE,
-                        &[
-                            CLIENT_EXTENSIONS[0],
-                            CLIENT_EXTENSIONS[1],
-                            CLIENT_EXTENSIONS[2],
-                            &self.authority_key_extension(),
-                        ],
-                    )],
-                ),
+                &encode_der(0xa3, &[&extensions]),
             ],
         );
         let signature = signer.sign(&tbs).map_err(|_| CaError::Cryptography)?;
@@ -219,7 +211,9 @@ fn encode_der(tag: u8, content: &[&[u8]]) -> Vec<u8> {
         element.push(0x80 | u8::try_from(digits.len()).unwrap_or_default());
     }
     element.extend(digits);
-    content.iter().for_each(|part| element.extend(*part));
+    for part in content {
+        element.extend(*part);
+    }
     element
 }
 

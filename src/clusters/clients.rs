@@ -110,8 +110,12 @@ impl FleetClients {
 
     /// Returns a cluster's etcd member clients with their node names. Empty without an etcd credential.
     pub fn etcd_members(&self, cluster: &str) -> Vec<(String, Arc<EtcdMemberClient>)> {
-        let nodes = self.clusters.get(cluster).into_iter().flat_map(|cluster| &cluster.nodes);
-        nodes.filter_map(|(name, node)| Some((name.clone(), Arc::clone(node.member.as_ref()?)))).collect()
+        let Some(clients) = self.clusters.get(cluster) else { return Vec::new() };
+        clients
+            .nodes
+            .iter()
+            .filter_map(|(name, node)| Some((name.clone(), Arc::clone(node.member.as_ref()?))))
+            .collect()
     }
 
     /// Returns a node's virtual machine. `None` if no hypervisor is configured.
@@ -156,19 +160,16 @@ impl ClusterClients {
             .collect();
         let members: Vec<_> = clients.nodes.values().filter_map(|node| node.member.clone()).collect();
         for node in &cluster.nodes {
-            let Some((node_clients, driver)) = clients.nodes.get_mut(&node.name).zip(clients.hypervisor.clone()) else {
-                continue;
-            };
-            let cluster = cluster.name.clone();
-            let name = node.name.clone();
-            let talos = node_clients.talos.clone();
-            node_clients.vm = Some(driver.vm_handle(hypervisor::VmLookup {
-                cluster,
-                name,
+            let Some(driver) = clients.hypervisor.clone() else { break };
+            let Some(node_clients) = clients.nodes.get_mut(&node.name) else { continue };
+            let lookup = hypervisor::VmLookup {
+                cluster: cluster.name.clone(),
+                name: node.name.clone(),
                 vm_id: node.vm_id,
-                talos,
+                talos: node_clients.talos.clone(),
                 members: members.clone(),
-            }));
+            };
+            node_clients.vm = Some(driver.vm_handle(lookup));
         }
         clients
     }
@@ -202,7 +203,8 @@ impl ClusterClients {
             apiserver: self.kubernetes.as_ref().map(apiserver),
             member: self.etcd.as_ref().map(member),
             metrics: cluster.etcd_metrics.map(|metrics| {
-                Arc::new(MetricsClient::new(address_at(metrics.port), self.etcd.clone().filter(|_| metrics.tls)))
+                let credential = if metrics.tls { self.etcd.clone() } else { None };
+                Arc::new(MetricsClient::new(address_at(metrics.port), credential))
             }),
             talos: self.talos.as_ref().map(talos),
             vm: None,

@@ -33,7 +33,7 @@ pub(super) struct FallbackMetrics {
 
 impl std::fmt::Debug for FallbackMetrics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Figures").field("cluster", &self.cluster).finish_non_exhaustive()
+        f.debug_struct("FallbackMetrics").field("cluster", &self.cluster).finish_non_exhaustive()
     }
 }
 

@@ -185,14 +185,12 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
     }
     let candidates = fallback.candidates(&routes.borrow_and_update());
     let on_failure = |index: usize| fallback.metrics.record_refused(&fallback.servers[index].node);
-    let connected = dial::dial_candidates(&candidates, on_failure).await;
-    let Some((UpstreamServer { node, last_activity, .. }, mut server)) =
-        connected.map(|(index, stream)| (&fallback.servers[index], stream))
-    else {
+    let Some((index, mut server)) = dial::dial_candidates(&candidates, on_failure).await else {
         fallback.warnings.warn("no API server takes a connection; a client of the lifeline is reset");
         fallback.metrics.record_ended("nobody");
         return reset_on_drop(&client);
     };
+    let UpstreamServer { node, last_activity, .. } = &fallback.servers[index];
     set_socket_options(&client);
     set_socket_options(&server);
     let metrics = &fallback.metrics;

@@ -103,12 +103,15 @@ fn reuse_or_create<Settings: Clone + PartialEq>(
     route: &ApiRoute,
     tasks: &mut Vec<PendingFallbackTask<Settings>>,
 ) -> FallbackTaskHandle<Settings> {
-    old.filter(|old| old.settings == settings).cloned().unwrap_or_else(|| {
-        let routes = watch::channel(route.clone());
-        let alive = watch::channel(());
-        tasks.push(PendingFallbackTask { settings: settings.clone(), routes: routes.1, alive: alive.0 });
-        FallbackTaskHandle { settings, routes: routes.0, alive: alive.1 }
-    })
+    if let Some(old) = old
+        && old.settings == settings
+    {
+        return old.clone();
+    }
+    let (routes_tx, routes_rx) = watch::channel(route.clone());
+    let (alive_tx, alive_rx) = watch::channel(());
+    tasks.push(PendingFallbackTask { settings: settings.clone(), routes: routes_rx, alive: alive_tx });
+    FallbackTaskHandle { settings, routes: routes_tx, alive: alive_rx }
 }
 
 impl ApiFallbacks {
@@ -139,7 +142,7 @@ impl ApiFallbacks {
             let route = old.route_senders().next().map(|routes| routes.borrow().clone());
             let route = route.or_else(|| saved.get(&cluster.name).cloned()).unwrap_or_default();
             let listener = ListenerSettings::from_cluster(cluster)
-                .map(|plan| reuse_or_create(old.listener.as_ref(), plan, &route, &mut changes.listeners));
+                .map(|settings| reuse_or_create(old.listener.as_ref(), settings, &route, &mut changes.listeners));
             let writer = KubeconfigWriter::new(cluster)
                 .map(|new| reuse_or_create(old.writer.as_ref(), new, &route, &mut changes.writers));
             fallbacks.clusters.insert(cluster.name.clone(), ClusterFallback { listener, writer });
@@ -161,7 +164,8 @@ impl ApiFallbacks {
 
     /// Routes a cluster's clients along `route` from now on.
     pub fn set_route(&self, cluster: &str, route: ApiRoute) {
-        for routes in self.clusters.get(cluster).into_iter().flat_map(ClusterFallback::route_senders) {
+        let Some(fallback) = self.clusters.get(cluster) else { return };
+        for routes in fallback.route_senders() {
             routes.send_replace(route.clone());
         }
     }
@@ -174,11 +178,13 @@ fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<ListenerS
     // One for the client, and one for each server that is tried at the same time.
     let per_connection = 1 + listeners.iter().map(|listener| listener.settings.servers.len()).max().unwrap_or(1);
     let per_listener = limit.saturating_sub(RESERVED_DESCRIPTORS) / per_connection / listeners.len().max(1);
-    for plan in
-        listeners.iter_mut().map(|listener| &mut listener.settings).filter(|plan| plan.max_connections > per_listener)
-    {
-        let cluster = &plan.cluster;
-        let configured = plan.max_connections;
+    for listener in listeners {
+        let settings = &mut listener.settings;
+        if settings.max_connections <= per_listener {
+            continue;
+        }
+        let cluster = &settings.cluster;
+        let configured = settings.max_connections;
         tracing::warn!(
             cluster,
             asked = configured,
@@ -186,7 +192,7 @@ fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<ListenerS
             limit,
             "the lifeline takes fewer connections: too few file descriptors"
         );
-        plan.max_connections = per_listener;
+        settings.max_connections = per_listener;
     }
 }
 

@@ -48,34 +48,34 @@ use shared_dial::{DIAL_TIMEOUT, DialState, SharedDial};
 /// the connect timeout.
 const MAX_REDIAL_LEAD: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
-/// An address and the cached connection to it, if any. Requests go through a client of type `Speaker`.
-pub struct CachedConnection<Speaker = Channel> {
+/// An address and the cached connection to it, if any. Requests go through a client of type `Client`.
+pub struct CachedConnection<Client = Channel> {
     address: SocketAddr,
     on_disconnect: OnDisconnect,
-    make_client: fn(Channel) -> ClientFuture<Speaker>,
-    open: Arc<Mutex<Option<OpenConnection<Speaker>>>>,
-    shared_dial: SharedDial<(Speaker, DisconnectNotifier)>,
+    make_client: fn(Channel) -> ClientFuture<Client>,
+    open: Arc<Mutex<Option<OpenConnection<Client>>>>,
+    shared_dial: SharedDial<(Client, DisconnectNotifier)>,
 }
 
 /// The future that builds a client from a new connection, once per connection.
-pub type ClientFuture<Speaker> = Pin<Box<dyn Future<Output = Result<Speaker, Status>> + Send>>;
+pub type ClientFuture<Client> = Pin<Box<dyn Future<Output = Result<Client, Status>> + Send>>;
 
 /// An open connection. Once it is dropped, its disconnect is no longer reported.
-struct OpenConnection<Speaker> {
-    client: Speaker,
+struct OpenConnection<Client> {
+    client: Client,
     notifier: DisconnectNotifier,
     age: ConnectionAge,
 }
 
-impl<Speaker> Drop for OpenConnection<Speaker> {
+impl<Client> Drop for OpenConnection<Client> {
     fn drop(&mut self) {
         self.notifier.suppress();
     }
 }
 
-impl<Speaker> fmt::Debug for CachedConnection<Speaker> {
+impl<Client> fmt::Debug for CachedConnection<Client> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Held")
+        f.debug_struct("CachedConnection")
             .field("address", &self.address)
             .field("on_disconnect", &self.on_disconnect)
             .finish_non_exhaustive()
@@ -89,12 +89,12 @@ impl CachedConnection {
     }
 }
 
-impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
+impl<Client: Clone + Send + Sync + 'static> CachedConnection<Client> {
     /// Sends requests through a client that is built for each connection. Does not dial yet.
     pub fn with_client(
         address: SocketAddr,
-        make_client: fn(Channel) -> ClientFuture<Speaker>,
-    ) -> CachedConnection<Speaker> {
+        make_client: fn(Channel) -> ClientFuture<Client>,
+    ) -> CachedConnection<Client> {
         CachedConnection {
             address,
             on_disconnect: OnDisconnect::default(),
@@ -105,7 +105,7 @@ impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
     }
 
     /// Sets the callback for when the cached connection ends unexpectedly.
-    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> CachedConnection<Speaker> {
+    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> CachedConnection<Client> {
         CachedConnection { on_disconnect, ..self }
     }
 
@@ -122,7 +122,7 @@ impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
         &self,
         config: impl Fn(AwakeInstant) -> C,
         timeout: Duration,
-        request: impl Fn(Speaker) -> F,
+        request: impl Fn(Client) -> F,
     ) -> Result<T, ProbeError> {
         let deadline = AwakeInstant::now() + timeout;
         self.lock_open().take_if(|open| !open.age.is_current());
@@ -179,17 +179,17 @@ impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
     ///
     /// # Errors
     /// [`ProbeError`]; then no request was sent.
-    pub async fn connect(&self, config: Arc<ClientConfig>, deadline: AwakeInstant) -> Result<Speaker, ProbeError> {
+    pub async fn connect(&self, config: Arc<ClientConfig>, deadline: AwakeInstant) -> Result<Client, ProbeError> {
         self.connect_future(config, deadline, |_| ()).await.map(|(client, _)| client)
     }
 
     /// Like [`Self::connect`], as a detached future that reports its progress through `report`.
-    fn connect_future<C: Fn(DialState<(Speaker, DisconnectNotifier)>) + Send + 'static>(
+    fn connect_future<C: Fn(DialState<(Client, DisconnectNotifier)>) + Send + 'static>(
         &self,
         config: Arc<ClientConfig>,
         deadline: AwakeInstant,
         report: C,
-    ) -> impl Future<Output = Result<(Speaker, DisconnectNotifier), ProbeError>> + Send + use<Speaker, C> {
+    ) -> impl Future<Output = Result<(Client, DisconnectNotifier), ProbeError>> + Send + use<Client, C> {
         let address = self.address;
         let make_client = self.make_client;
         let open = Arc::clone(&self.open);
@@ -247,11 +247,11 @@ impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
     }
 
     /// Returns the cached connection, if any.
-    pub(crate) fn current(&self) -> Option<(Speaker, DisconnectNotifier)> {
+    pub(crate) fn current(&self) -> Option<(Client, DisconnectNotifier)> {
         self.lock_open().as_ref().map(|open| (open.client.clone(), open.notifier.clone()))
     }
 
-    fn lock_open(&self) -> std::sync::MutexGuard<'_, Option<OpenConnection<Speaker>>> {
+    fn lock_open(&self) -> std::sync::MutexGuard<'_, Option<OpenConnection<Client>>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -267,12 +267,12 @@ fn prefer_rejection(error: ProbeError, notifier: &DisconnectNotifier) -> ProbeEr
 }
 
 /// TCP, then TLS with the address as the name, then HTTP/2. Returns the server's certificate, too.
-async fn dial<Speaker>(
+async fn dial<Client>(
     address: SocketAddr,
     config: &ClientConfig,
     deadline: AwakeInstant,
     notifier: DisconnectNotifier,
-    report: impl Fn(DialState<Speaker>),
+    report: impl Fn(DialState<Client>),
 ) -> Result<(Channel, Vec<u8>), ProbeError> {
     let tcp = failure::dial(address, deadline).await?;
     report(DialState::Queued);

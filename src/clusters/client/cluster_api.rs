@@ -79,19 +79,19 @@ impl ClusterApiClient {
         let deadline = AwakeInstant::now() + timeout;
         let mut state = self.state.lock().await;
         let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { CACHE_TTL };
-        let last = match state.cached.take().filter(|(at, _)| at.elapsed() < ttl) {
-            Some(last) => last,
-            None => {
+        let last = match state.cached.take() {
+            Some((fetched_at, result)) if fetched_at.elapsed() < ttl => (fetched_at, result),
+            _ => {
                 let result = self.fetch(&mut state, deadline).await;
                 (time::Instant::now(), result)
             }
         };
         let (_, result) = state.cached.insert(last);
         let now = time::SystemTime::now();
-        result
-            .as_ref()
-            .map(|(cluster, machines)| objects::machine_status(cluster, machines, node, now))
-            .map_err(Clone::clone)
+        match result {
+            Ok((cluster, machines)) => Ok(objects::machine_status(cluster, machines, node, now)),
+            Err(error) => Err(error.clone()),
+        }
     }
 
     async fn fetch(&self, state: &mut CapiClientState, deadline: AwakeInstant) -> CapiFetchResult {
@@ -121,11 +121,15 @@ impl ClusterApiClient {
         deadline: AwakeInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let access = self.credential.client_auth(deadline).await?;
-        if let Some(mut cached) = state.connection.take().filter(|cached| cached.is_reusable(&access)) {
+        if let Some(mut cached) = state.connection.take()
+            && cached.is_reusable(&access)
+        {
             match cached.get(path, deadline).await {
                 Err(ProbeError::Failed(ProbeFailure::Reset)) => {}
                 response => {
-                    state.connection = Some(cached).filter(|_| response.is_ok());
+                    if response.is_ok() {
+                        state.connection = Some(cached);
+                    }
                     return response?.check_authorized();
                 }
             }

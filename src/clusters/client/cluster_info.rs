@@ -36,7 +36,8 @@ pub(super) async fn fetch_endpoint(
     deadline: AwakeInstant,
 ) -> Result<Option<(String, u16)>, ProbeError> {
     let mut tls = (*access.tls).clone();
-    (tls.client_auth_cert_resolver, tls.resumption) = (Arc::new(NoClientCertificate), Resumption::disabled());
+    tls.client_auth_cert_resolver = Arc::new(NoClientCertificate);
+    tls.resumption = Resumption::disabled();
     let mut connection =
         connect_to_host(&apiserver.ip().to_string(), &[apiserver], Arc::new(tls).into(), deadline).await?;
     let response = connection.get(CLUSTER_INFO_PATH, deadline).await?;

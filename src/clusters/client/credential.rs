@@ -60,7 +60,7 @@ type LoadedContext = (FileStamp, Arc<PemCredentialLoader>, Vec<String>);
 impl fmt::Debug for ConfigFileCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Never print the key.
-        f.debug_tuple("Credential").field(&self.file).field(&self.context).finish()
+        f.debug_tuple("ConfigFileCredential").field(&self.file).field(&self.context).finish()
     }
 }
 
@@ -134,10 +134,8 @@ impl CredentialSource for ConfigFileCredential {
 
     fn metadata(&self) -> CredentialMetadata {
         let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
-        let summarize = |(_, files, endpoints): &LoadedContext| {
-            let endpoints = endpoints.iter().take(MAX_ENDPOINTS).cloned().collect();
-            CredentialMetadata { endpoints, ..files.metadata() }
-        };
-        cached.as_ref().map(summarize).unwrap_or_default()
+        let Some((_, files, endpoints)) = cached.as_ref() else { return CredentialMetadata::default() };
+        let endpoints = endpoints.iter().take(MAX_ENDPOINTS).cloned().collect();
+        CredentialMetadata { endpoints, ..files.metadata() }
     }
 }

@@ -141,7 +141,9 @@ impl CredentialCache {
         let now = Instant::now();
         let (last, started_at) = {
             let state = self.state.borrow();
-            if let Some(last) = state.last_read.as_ref().filter(|last| last.valid_for(now, self.ttl)) {
+            if let Some(last) = &state.last_read
+                && last.is_fresh(now, self.ttl)
+            {
                 return last.auth.clone();
             }
             (state.last_read.clone(), state.reading_since)
@@ -163,8 +165,12 @@ impl CredentialCache {
     /// problem.
     pub async fn check_status(&self, deadline: awake_time::AwakeInstant) -> CredentialStatus {
         let now = Instant::now();
-        let started_at = self.state.borrow().reading_since;
-        let started_at = match started_at.map_or_else(|| self.start_read(now), Ok) {
+        let reading_since = self.state.borrow().reading_since;
+        let started = match reading_since {
+            Some(started_at) => Ok(started_at),
+            None => self.start_read(now),
+        };
+        let started_at = match started {
             Ok(started_at) => started_at,
             Err(error) => {
                 return CredentialStatus {
@@ -174,7 +180,7 @@ impl CredentialCache {
             }
         };
         let finished = self.wait_for_read(deadline).await;
-        let hang_problem = finished.is_none().then(|| hung_read_message(started_at));
+        let hang_problem = if finished.is_none() { Some(hung_read_message(started_at)) } else { None };
         let last = finished.or_else(|| self.state.borrow().last_read.clone());
         let describe_problem = |last: &CredentialRead| match (&last.reload_error, &last.auth) {
             (Some(error), _) => Some(format!("{}; the one that was read before still serves", error_message(error))),
@@ -231,27 +237,27 @@ impl CredentialCacheState {
         self.reading_since = None;
         let is_unexpired =
             |metadata: &CredentialMetadata| metadata.not_after.is_none_or(|not_after| not_after > SystemTime::now());
-        let read = match (auth, self.last_good.clone().filter(|(_, metadata)| is_unexpired(metadata))) {
+        let read = match (auth, self.last_good.clone()) {
             (Ok(auth), _) => {
                 self.last_good = Some((auth.clone(), metadata.clone()));
                 CredentialRead { finished_at, auth: Ok(auth), reload_error: None, metadata }
             }
-            (Err(error), Some((previous, metadata))) => {
+            (Err(error), Some((previous, metadata))) if is_unexpired(&metadata) => {
                 if self.last_read.as_ref().is_none_or(|last| last.reload_error.is_none()) {
                     tracing::warn!("{}; the one that was read before still serves", error_message(&error));
                 }
                 CredentialRead { finished_at, auth: Ok(previous), reload_error: Some(error), metadata }
             }
-            (Err(error), None) => CredentialRead { finished_at, auth: Err(error), reload_error: None, metadata },
+            (Err(error), _) => CredentialRead { finished_at, auth: Err(error), reload_error: None, metadata },
         };
         self.last_read = Some(read);
     }
 }
 
 impl CredentialRead {
-    fn valid_for(&self, now: Instant, valid_for: Duration) -> bool {
-        let valid_for = if self.auth.is_ok() && self.reload_error.is_none() { valid_for } else { CREDENTIAL_ERROR_TTL };
-        now.saturating_duration_since(self.finished_at) < valid_for
+    fn is_fresh(&self, now: Instant, ttl: Duration) -> bool {
+        let ttl = if self.auth.is_ok() && self.reload_error.is_none() { ttl } else { CREDENTIAL_ERROR_TTL };
+        now.saturating_duration_since(self.finished_at) < ttl
     }
 }
 

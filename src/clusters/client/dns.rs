@@ -83,21 +83,27 @@ impl DnsCache {
             ProbeError::Unknown(UnknownCause::LocalError(format!("{name} cannot be resolved: {reason}")))
         };
         let DnsCacheState { running, newest } = &mut *self.0.lock().await;
-        if let Some((result, _)) = newest.as_ref().filter(|(_, valid_until)| AwakeInstant::now() < *valid_until) {
+        if let Some((result, valid_until)) = newest.as_ref()
+            && AwakeInstant::now() < *valid_until
+        {
             return result.clone();
         }
         let owned_name = name.to_owned();
         let lookup = running.get_or_insert_with(|| tokio::spawn(async move { resolve_host(&owned_name, 0).await }));
         let Ok(joined) = timeout_at(deadline, lookup).await else {
-            return newest
-                .as_ref()
-                .map_or_else(|| Err(resolve_error(&"the resolver does not answer")), |(stale, _)| stale.clone());
+            return match newest.as_ref() {
+                Some((stale, _)) => stale.clone(),
+                None => Err(resolve_error(&"the resolver does not answer")),
+            };
         };
-        let result = joined
-            .map_err(|error| resolve_error(&error))
-            .and_then(|found| found.map_err(|error| resolve_error(&error)));
+        let result = match joined {
+            Ok(Ok(addresses)) => Ok(addresses),
+            Ok(Err(error)) => Err(resolve_error(&error)),
+            Err(error) => Err(resolve_error(&error)),
+        };
         let valid_for = if result.is_ok() { LOOKUP_TTL } else { FAILED_LOOKUP_TTL };
-        (*running, *newest) = (None, Some((result.clone(), AwakeInstant::now() + valid_for)));
+        *running = None;
+        *newest = Some((result.clone(), AwakeInstant::now() + valid_for));
         result
     }
 }

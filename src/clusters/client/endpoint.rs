@@ -64,7 +64,7 @@ impl ControlPlaneEndpoint {
         let looks_up_port = vip.has_default_port && cluster.talos.is_none();
         let state = EndpointState {
             port: vip.port(),
-            port_lookup_at: looks_up_port.then(AwakeInstant::now),
+            port_lookup_at: if looks_up_port { Some(AwakeInstant::now()) } else { None },
             has_balancing_name: false,
             has_several_backends: false,
             certificate_sha256: String::new(),
@@ -119,7 +119,9 @@ impl ControlPlaneEndpoint {
             }
         };
         let port = self.state().port;
-        addresses.iter_mut().for_each(|address| address.set_port(port));
+        for address in &mut addresses {
+            address.set_port(port);
+        }
         Ok(addresses)
     }
 
@@ -129,7 +131,11 @@ impl ControlPlaneEndpoint {
         let now = AwakeInstant::now();
         let addresses = self.addresses(deadline).await;
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
-        let (true, Some(credential), Ok(addresses)) = (is_due, &self.credential, addresses) else { return };
+        if !is_due {
+            return;
+        }
+        let Some(credential) = &self.credential else { return };
+        let Ok(addresses) = addresses else { return };
         self.state().port_lookup_at = Some(now + PORT_LOOKUP_INTERVAL);
         let deadline = deadline.min(now + PORT_LOOKUP_TIMEOUT);
         let Ok(access) = credential.client_auth(deadline).await else { return };
@@ -147,7 +153,9 @@ impl ControlPlaneEndpoint {
                 let resolved = timeout_at(deadline, super::dns::resolve_host(&host, port)).await;
                 let is_endpoint =
                     |candidate: &SocketAddr| addresses.iter().any(|address| address.ip() == candidate.ip());
-                if resolved.is_ok_and(|resolved| resolved.is_ok_and(|candidates| candidates.iter().any(is_endpoint))) {
+                if let Ok(Ok(candidates)) = resolved
+                    && candidates.iter().any(is_endpoint)
+                {
                     self.state().port = port;
                 }
             }

@@ -2,7 +2,7 @@
 //!
 //! etcd-client speaks the protocol over defib's own connection ([`CachedConnection`]), because its own would balance
 //! over several members and reconnect automatically. defib builds the client once per connection, because it contains a
-//! client for each of etcd's services. The size of a response is limited. Calls that modify etcd are in `change`.
+//! client for each of etcd's services. The size of a response is limited. Calls that modify etcd are in `maintenance`.
 
 mod leader_leases;
 mod maintenance;

@@ -3,6 +3,7 @@
 //! Other authentication methods are rejected by name: defib's clients use neither tokens nor credential plugins. The
 //! kubeconfig's server is used only for a management cluster. All other addresses come from defib's configuration.
 
+use std::num::NonZeroU16;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -20,7 +21,7 @@ const UNSUPPORTED_AUTH_KEYS: [&str; 5] = ["exec", "auth-provider", "token", "tok
 /// Cluster keys for indirect connections, which defib does not support.
 const UNSUPPORTED_CLUSTER_KEYS: [&str; 2] = ["proxy-url", "tls-server-name"];
 
-/// The host and port of a kubeconfig's `server_endpoints` URL.
+/// The host and port of a kubeconfig's `server` URL.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct KubeconfigServer {
     /// A host name, or an IP address without brackets.
@@ -32,15 +33,17 @@ impl KubeconfigServer {
     /// Parses `https://HOST` or `https://HOST:PORT`. Returns `None` for anything else.
     pub(super) fn parse(url: &str) -> Option<KubeconfigServer> {
         let host_port = url.strip_prefix("https://")?.trim_end_matches('/');
-        let (host, port) = match host_port.rsplit_once(':').filter(|_| !host_port.ends_with(']')) {
-            Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)?),
-            None => (host_port, 443),
+        let (host, port) = match host_port.rsplit_once(':') {
+            Some((host, port)) if !host_port.ends_with(']') => (host, port.parse::<NonZeroU16>().ok()?.get()),
+            _ => (host_port, 443),
         };
         let host = match host.strip_prefix('[') {
             Some(address) => address.strip_suffix(']')?,
-            None => Some(host).filter(|host| !host.contains(':'))?,
+            None if host.contains(':') => return None,
+            None => host,
         };
-        ServerName::try_from(host).ok().map(|_| KubeconfigServer { host: host.to_owned(), port })
+        ServerName::try_from(host).ok()?;
+        Some(KubeconfigServer { host: host.to_owned(), port })
     }
 }
 
@@ -57,20 +60,23 @@ pub(super) fn load_credential_with_server(
     load_context(file, context_name, server_endpoints)
 }
 
-fn server_endpoints(walk: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<String>> {
+fn server_endpoints(reader: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<String>> {
     let name = yaml::quote_value(context.cluster.0);
     let cluster = context.cluster.1;
     if let Some((key, node)) = UNSUPPORTED_CLUSTER_KEYS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
-        walk.error(node.position, format!("defib does not support {key}: give the cluster {name} its direct server"));
+        reader.error(node.position, format!("defib does not support {key}: give the cluster {name} its direct server"));
         return None;
     }
     let node = cluster.get("server");
-    let url = node.and_then(|node| walk.text(node, "server")).filter(|url| KubeconfigServer::parse(url).is_some());
-    if url.is_none() {
-        let text = format!("the cluster {name} needs a server of the form https://HOST:PORT, without a path");
-        walk.error(node.unwrap_or(cluster).position, text);
+    if let Some(node) = node
+        && let Some(url) = reader.text(node, "server")
+        && KubeconfigServer::parse(url).is_some()
+    {
+        return Some(vec![url.to_owned()]);
     }
-    Some(vec![url?.to_owned()])
+    let text = format!("the cluster {name} needs a server of the form https://HOST:PORT, without a path");
+    reader.error(node.unwrap_or(cluster).position, text);
+    None
 }
 
 fn load_context(
@@ -79,23 +85,23 @@ fn load_context(
     read_endpoints: fn(&YamlReader<'_>, &KubeconfigContext<'_>) -> Option<Vec<String>>,
 ) -> Result<ContextCredential, CredentialError> {
     let source = yaml::read_text(file, MAX_BYTES)?;
-    let walk = YamlReader::new(file, &source);
-    let parts = yaml::parse(&walk).and_then(|root| {
-        let context = resolve_context(&walk, &root, context_name)?;
-        let ca = ca_source(&walk, file, &context);
-        let key_pair = key_pair_sources(&walk, file, &context);
-        let endpoints = read_endpoints(&walk, &context);
+    let reader = YamlReader::new(file, &source);
+    let parts = yaml::parse(&reader).and_then(|root| {
+        let context = resolve_context(&reader, &root, context_name)?;
+        let ca = ca_source(&reader, file, &context);
+        let key_pair = key_pair_sources(&reader, file, &context);
+        let endpoints = read_endpoints(&reader, &context);
         let (certificate, key) = key_pair?;
         Some(([ca?, certificate, key], endpoints?))
     });
-    let (parts, endpoints) = walk.finish(parts)?;
+    let (parts, endpoints) = reader.finish(parts)?;
     Ok((PemCredentialLoader::from_sources(parts), endpoints))
 }
 
 /// Returns the CA bundle that verifies the API servers' certificates.
-fn ca_source(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> Option<PemSource> {
+fn ca_source(reader: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> Option<PemSource> {
     let (name, cluster) = context.cluster;
-    if let Some(source) = pem_source(walk, file, cluster, "certificate-authority") {
+    if let Some(source) = pem_source(reader, file, cluster, "certificate-authority") {
         return source;
     }
     let skips_verify = cluster.get("insecure-skip-tls-verify").is_some_and(|node| match &node.value {
@@ -107,24 +113,24 @@ fn ca_source(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>
         "the cluster {} {reason}, and defib asks only whom it can check: add certificate-authority",
         yaml::quote_value(name)
     );
-    walk.error(cluster.position, text);
+    reader.error(cluster.position, text);
     None
 }
 
 /// Returns the client certificate and its key.
 fn key_pair_sources(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     file: &Path,
     context: &KubeconfigContext<'_>,
 ) -> Option<(PemSource, PemSource)> {
     let hint = "defib asks with a client certificate: defib credentials issue makes one";
     let Some((name, user)) = context.user else {
         let text = format!("the context {} has no user; {hint}", yaml::quote_value(context.name));
-        walk.error(context.fields.position, text);
+        reader.error(context.fields.position, text);
         return None;
     };
-    let certificate = pem_source(walk, file, user, "client-certificate");
-    let key = pem_source(walk, file, user, "client-key");
+    let certificate = pem_source(reader, file, user, "client-certificate");
+    let key = pem_source(reader, file, user, "client-key");
     match (certificate, key) {
         (Some(certificate), Some(key)) => Some((certificate?, key?)),
         _ => {
@@ -133,7 +139,7 @@ fn key_pair_sources(
                 Some(method) => format!("the user {name} logs in by {method}; {hint}"),
                 None => format!("the user {name} lacks client-certificate or client-key; {hint}"),
             };
-            walk.error(user.position, text);
+            reader.error(user.position, text);
             None
         }
     }
@@ -141,20 +147,20 @@ fn key_pair_sources(
 
 /// Returns the value of `KEY-data`, or else the file that `KEY` names, relative to the kubeconfig's directory. Returns
 /// `None` if neither key is present, and `Some(None)` if the value is invalid.
-fn pem_source(walk: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<PemSource>> {
+fn pem_source(reader: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<PemSource>> {
     let data_key = format!("{key}-data");
     if let Some(node) = map.get(&data_key) {
-        let text = walk.text(node, &data_key);
+        let text = reader.text(node, &data_key);
         let encoded: Option<String> = text.map(|text| text.split_whitespace().collect());
         let bytes = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
         if bytes.is_none() {
-            walk.error(node.position, format!("{data_key} is not base64"));
+            reader.error(node.position, format!("{data_key} is not base64"));
         }
         return Some(bytes.map(|bytes| PemSource::Inline(file.to_owned(), bytes)));
     }
     let node = map.get(key)?;
     let directory = file.parent().unwrap_or(Path::new(""));
-    Some(walk.text(node, key).map(|path| PemSource::File(directory.join(path))))
+    Some(reader.text(node, key).map(|path| PemSource::File(directory.join(path))))
 }
 
 #[cfg(test)]

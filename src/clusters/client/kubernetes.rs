@@ -143,7 +143,10 @@ impl ApiServerClient {
 
     /// Returns the `Retry-After` of the most recent response to [`ApiServerClient::get`], if any.
     pub fn retry_after(&self) -> Option<Duration> {
-        Some(self.retry_after_ms.load(Ordering::Relaxed)).filter(|millis| *millis > 0).map(Duration::from_millis)
+        match self.retry_after_ms.load(Ordering::Relaxed) {
+            0 => None,
+            millis => Some(Duration::from_millis(millis)),
+        }
     }
 
     /// Opens a separate connection, for a probe that must see which server responds *now*.
@@ -166,11 +169,15 @@ impl ApiServerClient {
         path: &str,
         deadline: AwakeInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
-        if let Some(mut connection) = cached.take().filter(ApiServerConnection::is_open) {
+        if let Some(mut connection) = cached.take()
+            && connection.is_open()
+        {
             match self.await_with_redial(connection.get(path, deadline), deadline).await {
                 Err(ProbeError::Failed(ProbeFailure::Reset)) => {}
                 response => {
-                    *cached = Some(connection).filter(|_| response.is_ok());
+                    if response.is_ok() {
+                        *cached = Some(connection);
+                    }
                     return response?.check_authorized();
                 }
             }
@@ -365,7 +372,9 @@ impl ApiServerConnection {
             .header(ACCEPT, HeaderValue::from_static(accept))
             .body(Empty::new())
             .map_err(ProbeError::local)?;
-        request.headers_mut().extend(self.auth.authorization.clone().map(|token| (AUTHORIZATION, token)));
+        if let Some(token) = &self.auth.authorization {
+            request.headers_mut().insert(AUTHORIZATION, token.clone());
+        }
         self.in_flight.store(true, Ordering::Relaxed);
         let exchange = async {
             let response = self.sender.send_request(request).await.map_err(|error| classify_hyper_error(&error))?;

@@ -4,8 +4,8 @@
 //! rotated certificate needs no restart. Servers are verified by IP address against the configured CA only, never
 //! against the system roots. Every error names its file and, if possible, the fix.
 //!
-//! `part` reads the files. `identity` matches a certificate with its key. `judged` builds a verifier from a closure.
-//! `words` describes rustls errors about the server.
+//! `pem_source` reads the files. `key_pair` matches a certificate with its key. `custom_verifier` builds a verifier
+//! from a closure. `errors` describes rustls errors about the server.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -232,7 +232,7 @@ fn build_certified_key(
 impl std::fmt::Debug for PemCredentialLoader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Never print the key.
-        f.debug_tuple("Files").field(&self.source_path(1)).finish()
+        f.debug_tuple("PemCredentialLoader").field(&self.source_path(1)).finish()
     }
 }
 
@@ -303,15 +303,24 @@ impl PemCredentialLoader {
     /// slightly slow clock does no harm, but servers may reject it.
     pub fn not_yet_valid_error(&self) -> Option<TlsCredentialError> {
         let (not_before, _) = self.validity()?;
-        (not_before > SystemTime::now())
-            .then(|| TlsCredentialError::NotYetValid { file: self.source_path(1), not_before })
+        if not_before <= SystemTime::now() {
+            return None;
+        }
+        Some(TlsCredentialError::NotYetValid { file: self.source_path(1), not_before })
     }
 
     /// Returns all current problems of the credential, each with its file. Empty if it is usable.
     pub fn validate(&self) -> Vec<TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
-        let mut errors: Vec<TlsCredentialError> = ca.certificates().err().into_iter().collect();
-        let chain = certificate.certificates().map_err(|error| errors.push(error)).unwrap_or_default();
+        let mut errors: Vec<TlsCredentialError> = Vec::new();
+        errors.extend(ca.certificates().err());
+        let chain = match certificate.certificates() {
+            Ok(chain) => chain,
+            Err(error) => {
+                errors.push(error);
+                Vec::new()
+            }
+        };
         let has_certificate = !chain.is_empty();
         match key.blocks().and_then(|blocks| build_certified_key(chain, blocks, certificate, key)) {
             // Without a certificate it is not known whether the key fits.

@@ -28,9 +28,9 @@ pub(super) type EmittedMap = Vec<(String, EmittedValue)>;
 pub(super) fn value_from_node(key: &str, node: &YamlNode) -> EmittedValue {
     match &node.value {
         YamlValue::Null => EmittedValue::Null,
-        YamlValue::Scalar(text) => match parse_bool(text).filter(|_| BOOLEAN_KEYS.contains(&key)) {
-            Some(flag) => EmittedValue::Bool(flag),
-            None => EmittedValue::Text(text.clone()),
+        YamlValue::Scalar(text) => match parse_bool(text) {
+            Some(flag) if BOOLEAN_KEYS.contains(&key) => EmittedValue::Bool(flag),
+            _ => EmittedValue::Text(text.clone()),
         },
         YamlValue::List(items) => EmittedValue::List(items.iter().map(|node| value_from_node("", node)).collect()),
         YamlValue::Map(_) => EmittedValue::Map(map_from_node(node)),
@@ -122,9 +122,9 @@ mod tests {
     use super::*;
 
     fn parse_value(text: &str) -> EmittedValue {
-        let walk = YamlReader::new(Path::new("out.yaml"), text);
-        let root = parse(&walk);
-        value_from_node("", &walk.finish(root).unwrap_or_else(|problems| panic!("{problems}\n{text}")))
+        let reader = YamlReader::new(Path::new("out.yaml"), text);
+        let root = parse(&reader);
+        value_from_node("", &reader.finish(root).unwrap_or_else(|problems| panic!("{problems}\n{text}")))
     }
 
     fn arbitrary_value() -> impl Strategy<Value = EmittedValue> {

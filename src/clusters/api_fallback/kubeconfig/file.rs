@@ -30,13 +30,15 @@ pub(super) fn write_if_changed(file: &Path, text: &str) -> Result<(), FallbackKu
 /// Detects a file that defib did not write, or a missing directory. Does not check permissions, because the daemon may
 /// run as another user.
 pub(super) fn check_writable(file: &Path) -> Option<FallbackKubeconfigError> {
-    if read_existing(file)
-        .is_ok_and(|existing| existing.is_some_and(|bytes| !bytes.starts_with(HEADER_MARKER.as_bytes())))
+    if let Ok(Some(existing)) = read_existing(file)
+        && !existing.starts_with(HEADER_MARKER.as_bytes())
     {
         return Some(FallbackKubeconfigError::ForeignFile(file.to_owned()));
     }
-    let source =
-        file.with_file_name(".").metadata().err().filter(|error| error.kind() != ErrorKind::PermissionDenied)?;
+    let source = file.with_file_name(".").metadata().err()?;
+    if source.kind() == ErrorKind::PermissionDenied {
+        return None;
+    }
     Some(FallbackKubeconfigError::Write { file: file.to_owned(), source })
 }
 

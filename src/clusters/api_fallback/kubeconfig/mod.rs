@@ -198,7 +198,9 @@ impl KubeconfigWriter {
         let explanation = match target {
             KubeconfigTarget::AsConfigured => "as configured",
             KubeconfigTarget::Address(address, explanation) => {
-                if let Some(usual_host) = source.host().filter(|_| !source.has_tls_server_name()) {
+                if let Some(usual_host) = source.host()
+                    && !source.has_tls_server_name()
+                {
                     source.set_tls_server_name(&usual_host);
                 }
                 source.set_server(*address);
@@ -216,8 +218,15 @@ impl KubeconfigWriter {
 
 /// Returns the problem with the source kubeconfig, or `None` if it is valid or not configured.
 pub fn check_source(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
-    let writer = KubeconfigWriter::new(cluster).filter(|writer| writer.kubeconfig.source.is_some())?;
-    writer.load_source().map_or_else(Some, |(_, warning)| warning)
+    let writer = KubeconfigWriter::new(cluster)?;
+    let has_source = writer.kubeconfig.source.is_some();
+    if !has_source {
+        return None;
+    }
+    match writer.load_source() {
+        Ok((_, warning)) => warning,
+        Err(error) => Some(error),
+    }
 }
 
 /// Returns why the kubeconfig cannot be written, as far as that is detectable without writing.

@@ -45,9 +45,9 @@ impl SourceContext {
     /// Reads the context with this name, or the current one, from an existing kubeconfig.
     pub(super) fn read(file: &Path, context: Option<&str>) -> Result<SourceContext, FallbackKubeconfigError> {
         let source = yaml::read_text(file, MAX_BYTES).map_err(invalid_source_error)?;
-        let walk = YamlReader::new(file, &source);
-        let parsed = yaml::parse(&walk).and_then(|root| parse_source_context(&walk, &root, context));
-        let mut parsed = walk.finish(parsed).map_err(invalid_source_error)?;
+        let reader = YamlReader::new(file, &source);
+        let parsed = yaml::parse(&reader).and_then(|root| parse_source_context(&reader, &root, context));
+        let mut parsed = reader.finish(parsed).map_err(invalid_source_error)?;
         let directory =
             std::path::absolute(file).ok().and_then(|file| Some(file.parent()?.to_owned())).unwrap_or_default();
         if let Some((_, user)) = &mut parsed.user {
@@ -113,7 +113,7 @@ impl SourceContext {
             Some((host, _)) => host,
             None => authority.split(':').next().unwrap_or_default(),
         };
-        (!host.is_empty()).then(|| host.to_owned())
+        if host.is_empty() { None } else { Some(host.to_owned()) }
     }
 
     /// Changes the server to this address. For a loopback address, the proxy is removed, because it would look for that
@@ -163,15 +163,15 @@ fn invalid_source_error(problems: YamlErrors) -> FallbackKubeconfigError {
     FallbackKubeconfigError::InvalidSource(problems.0.into_iter().map(line).collect::<Vec<_>>().join("; "))
 }
 
-fn parse_source_context(walk: &YamlReader<'_>, root: &YamlNode, context_name: Option<&str>) -> Option<SourceContext> {
-    let context = resolve_context(walk, root, context_name)?;
+fn parse_source_context(reader: &YamlReader<'_>, root: &YamlNode, context_name: Option<&str>) -> Option<SourceContext> {
+    let context = resolve_context(reader, root, context_name)?;
     let (cluster, settings) = context.cluster;
     let Some(server) = settings.get("server") else {
-        walk.error(settings.position, format!("the cluster {} has no server", yaml::quote_value(cluster)));
+        reader.error(settings.position, format!("the cluster {} has no server", yaml::quote_value(cluster)));
         return None;
     };
     Some(SourceContext {
-        server: direct_server_url(walk, server)?,
+        server: direct_server_url(reader, server)?,
         context: context.name.to_owned(),
         context_keys: clean_map(context.fields),
         cluster: cluster.to_owned(),
@@ -182,21 +182,21 @@ fn parse_source_context(walk: &YamlReader<'_>, root: &YamlNode, context_name: Op
 
 /// Returns the server's URL if other API servers can replace it. A URL with a path or without TLS belongs to a
 /// different service, whose credentials must not be mixed up with an API server's.
-fn direct_server_url(walk: &YamlReader<'_>, server: &YamlNode) -> Option<String> {
-    let text = walk.text(server, "server")?.trim();
+fn direct_server_url(reader: &YamlReader<'_>, server: &YamlNode) -> Option<String> {
+    let text = reader.text(server, "server")?.trim();
     let quoted = yaml::quote_value(text);
-    let Some((host, path)) = text.strip_prefix("https://").map(|rest| rest.split_once('/').unwrap_or((rest, "")))
-    else {
+    let Some(rest) = text.strip_prefix("https://") else {
         let text = format!("the server {quoted} is asked without TLS: an API server's address begins with https://");
-        walk.error(server.position, text);
+        reader.error(server.position, text);
         return None;
     };
+    let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     if !path.is_empty() {
         let text = format!(
             "the server {quoted} is not an API server's own address but a way through another program (Rancher, for one): \
              take a kubeconfig that leads to {host} without a path, such as talosctl kubeconfig writes"
         );
-        walk.error(server.position, text);
+        reader.error(server.position, text);
         return None;
     }
     Some(text.to_owned())

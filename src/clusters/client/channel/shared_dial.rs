@@ -20,7 +20,7 @@ pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The progress of a dial.
 #[derive(Clone, Debug)]
-pub(super) enum DialState<Speaker> {
+pub(super) enum DialState<Client> {
     /// The machine has not answered yet.
     Connecting,
     /// The machine has accepted. The handshake is queued locally, so a timeout here is not the server's fault.
@@ -28,41 +28,45 @@ pub(super) enum DialState<Speaker> {
     /// The handshake is in progress, and the server has not finished it.
     Handshaking,
     /// The connection, or the reason why there is none.
-    Finished(Result<Speaker, ProbeError>),
+    Finished(Result<Client, ProbeError>),
 }
 
 /// The latest dial, shared by all callers that wait for it.
 #[derive(Debug)]
-pub(super) struct SharedDial<Speaker>(Mutex<Option<watch::Receiver<DialState<Speaker>>>>);
+pub(super) struct SharedDial<Client>(Mutex<Option<watch::Receiver<DialState<Client>>>>);
 
-impl<Speaker> Default for SharedDial<Speaker> {
+impl<Client> Default for SharedDial<Client> {
     fn default() -> Self {
         SharedDial(Mutex::new(None))
     }
 }
 
-impl<Speaker: Clone + Send + Sync + 'static> SharedDial<Speaker> {
+impl<Client: Clone + Send + Sync + 'static> SharedDial<Client> {
     /// Waits for the dial in progress, or starts `dial`.
     ///
     /// # Errors
     /// [`ProbeError`]: why there is no connection, or which stage the dial had reached at `deadline`.
-    pub(super) async fn join_or_start<F: Future<Output = Result<Speaker, ProbeError>> + Send + 'static>(
+    pub(super) async fn join_or_start<F: Future<Output = Result<Client, ProbeError>> + Send + 'static>(
         &self,
         deadline: AwakeInstant,
-        dial: impl FnOnce(Arc<watch::Sender<DialState<Speaker>>>) -> F,
-    ) -> Result<Speaker, ProbeError> {
+        dial: impl FnOnce(Arc<watch::Sender<DialState<Client>>>) -> F,
+    ) -> Result<Client, ProbeError> {
         let mut progress = {
             let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let in_flight = latest
-                .take()
-                .filter(|dial| !matches!(*dial.borrow(), DialState::Finished(_)) && dial.has_changed().is_ok());
-            let progress = in_flight.unwrap_or_else(|| {
-                let (sender, receiver) = watch::channel(DialState::Connecting);
-                let sender = Arc::new(sender);
-                let dial_future = dial(Arc::clone(&sender));
-                tokio::spawn(async move { sender.send_replace(DialState::Finished(dial_future.await)) });
-                receiver
-            });
+            let progress = match latest.take() {
+                Some(running)
+                    if !matches!(*running.borrow(), DialState::Finished(_)) && running.has_changed().is_ok() =>
+                {
+                    running
+                }
+                _ => {
+                    let (sender, receiver) = watch::channel(DialState::Connecting);
+                    let sender = Arc::new(sender);
+                    let dial_future = dial(Arc::clone(&sender));
+                    tokio::spawn(async move { sender.send_replace(DialState::Finished(dial_future.await)) });
+                    receiver
+                }
+            };
             latest.insert(progress).clone()
         };
         let finished =

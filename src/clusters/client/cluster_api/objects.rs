@@ -135,13 +135,17 @@ impl CapiMachine {
     }
 
     fn replacement_reason(&self) -> Option<MachineReplacement> {
-        let reasons = [
-            (self.metadata.deletion_timestamp.is_some(), MachineReplacement::Deleting),
-            (self.has_annotation(DELETE_ANNOTATION), MachineReplacement::Marked),
-            (self.has_condition("Updating", "True"), MachineReplacement::Updating),
-            (self.has_condition("UpToDate", "False"), MachineReplacement::Outdated),
-        ];
-        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+        if self.metadata.deletion_timestamp.is_some() {
+            Some(MachineReplacement::Deleting)
+        } else if self.has_annotation(DELETE_ANNOTATION) {
+            Some(MachineReplacement::Marked)
+        } else if self.has_condition("Updating", "True") {
+            Some(MachineReplacement::Updating)
+        } else if self.has_condition("UpToDate", "False") {
+            Some(MachineReplacement::Outdated)
+        } else {
+            None
+        }
     }
 }
 
@@ -160,15 +164,15 @@ pub(super) fn machine_status(
             .iter()
             .filter(|machine| if by_name { machine.matches_name(node) } else { machine.has_address(address) })
     };
-    let paused = [
-        (
-            cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED_ANNOTATION),
-            "the cluster",
-        ),
-        (matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)), "the machine"),
-    ];
+    let paused = if cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED_ANNOTATION) {
+        Some("the cluster".to_owned())
+    } else if matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)) {
+        Some("the machine".to_owned())
+    } else {
+        None
+    };
     ClusterApiState {
-        paused: paused.into_iter().find_map(|(applies, scope)| applies.then(|| scope.to_owned())),
+        paused,
         remediating: matching().any(|machine| machine.is_being_remediated(now)),
         replacement: matching().find_map(CapiMachine::replacement_reason),
         unlisted: matching().next().is_none(),

@@ -68,24 +68,36 @@ impl LeaderLeaseTracker {
         };
         let newest =
             leases.iter().filter(|lease| is_control_plane(&lease.name)).filter_map(|lease| lease.renewed_s).max();
-        let mut renewal_age = |name: &'static str| {
-            let Some(lease) = leases.iter().find(|lease| lease.name == name) else {
-                self.0.remove(name);
-                return None;
-            };
-            let estimate_renewal = || {
-                let lag_s = newest?.checked_sub(lease.renewed_s?)?;
-                now.checked_sub(Duration::from_secs(u64::try_from(lag_s).ok()?))
-            };
-            let renewed = match self.0.get(name) {
-                Some((revision, renewed)) if *revision == lease.revision => *renewed,
-                Some(_) => now,
-                None => estimate_renewal().unwrap_or(now),
-            };
-            self.0.insert(name, (lease.revision, renewed));
-            Some(now.saturating_duration_since(renewed))
+        LeaderLeases {
+            scheduler: self.record_lease(SCHEDULER, leases, newest, now),
+            controller_manager: self.record_lease(CONTROLLER_MANAGER, leases, newest, now),
+        }
+    }
+
+    /// Records the lease with this name, and returns the time since its renewal. `newest` is the latest renewal of any
+    /// control plane lease, in Unix seconds.
+    fn record_lease(
+        &mut self,
+        name: &'static str,
+        leases: &[LeaderLease],
+        newest: Option<i64>,
+        now: Instant,
+    ) -> Option<Duration> {
+        let Some(lease) = leases.iter().find(|lease| lease.name == name) else {
+            self.0.remove(name);
+            return None;
         };
-        LeaderLeases { scheduler: renewal_age(SCHEDULER), controller_manager: renewal_age(CONTROLLER_MANAGER) }
+        let estimate_renewal = || {
+            let lag_s = newest?.checked_sub(lease.renewed_s?)?;
+            now.checked_sub(Duration::from_secs(u64::try_from(lag_s).ok()?))
+        };
+        let renewed = match self.0.get(name) {
+            Some((revision, renewed)) if *revision == lease.revision => *renewed,
+            Some(_) => now,
+            None => estimate_renewal().unwrap_or(now),
+        };
+        self.0.insert(name, (lease.revision, renewed));
+        Some(now.saturating_duration_since(renewed))
     }
 }
 

@@ -42,14 +42,14 @@ impl NodeLeaseTracker {
     /// Records the next poll. Leases that are no longer listed are forgotten.
     fn observe(&mut self, listed: Vec<(String, i64)>, now: Instant) -> NodeLeases {
         let mut before = std::mem::take(&mut self.by_node);
-        let next = |(name, revision): (String, i64)| {
+        for (name, revision) in listed {
             let lease = match before.remove(&name) {
                 Some(known) if known.revision == revision => known,
                 known => TrackedNodeLease { revision, since: now, renewed: known.is_some() },
             };
-            (name, lease)
-        };
-        (self.by_node, self.last_poll) = (listed.into_iter().map(next).collect(), Some(now));
+            self.by_node.insert(name, lease);
+        }
+        self.last_poll = Some(now);
         let summary = NodeLeases::from_renewal_ages(self.renewed_leases(now));
         NodeLeases { names: summary.names.iter().map(|name| sanitize_detail(name)).collect(), ..summary }
     }
@@ -73,7 +73,10 @@ impl EtcdMemberClient {
         while listed.len() < NODES_MAX {
             let (page, more) = self.fetch_page(&start_key, timeout.saturating_sub(start.elapsed())).await?;
             // A server that answers with other keys than requested would keep this loop running for ever.
-            let Some((last, _)) = page.last().filter(|(last, _)| *last >= start_key) else { break };
+            let Some((last, _)) = page.last() else { break };
+            if *last < start_key {
+                break;
+            }
             start_key = [last.as_slice(), &[0]].concat();
             listed.extend(page.iter().filter_map(|(key, revision)| {
                 let name = key.strip_prefix(PREFIX.as_bytes())?;
@@ -93,7 +96,10 @@ impl EtcdMemberClient {
     /// `max_age`. Sends no request.
     pub fn renewals(&self, max_age: Duration) -> Option<Vec<(String, Duration)>> {
         let leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
-        let last_poll = leases.last_poll.filter(|at| at.elapsed() <= max_age)?;
+        let last_poll = leases.last_poll?;
+        if last_poll.elapsed() > max_age {
+            return None;
+        }
         Some(leases.renewed_leases(last_poll).map(|(age, name)| (sanitize_detail(name), age)).collect())
     }
 

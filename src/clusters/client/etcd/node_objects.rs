@@ -72,7 +72,10 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn system_uuid(&self, node: &str, timeout: Duration) -> Result<Option<String>, ProbeError> {
-        Ok(self.node(node, timeout).await?.map(|(_, uuid)| uuid).filter(|uuid| !uuid.is_empty()))
+        match self.node(node, timeout).await? {
+            Some((_, uuid)) if !uuid.is_empty() => Ok(Some(uuid)),
+            _ => Ok(None),
+        }
     }
 
     /// Returns a node and its system UUID, which may be empty. `None` if Kubernetes does not know the node.
@@ -124,12 +127,13 @@ fn decode_node(object: &[u8]) -> Option<(nodes::NodeDetails, String)> {
     let NodeProto { spec, status } = object::decode(object)?;
     let NodeStatusProto { addresses, node_info, .. } = status?;
     let info = node_info.unwrap_or_default();
+    let version = sanitize_detail(&info.kubelet_version);
     let node = nodes::NodeDetails {
         address: addresses
             .iter()
             .find(|entry| entry.r#type == "InternalIP")
             .and_then(|entry| entry.address.parse().ok()),
-        version: Some(sanitize_detail(&info.kubelet_version)).filter(|version| !version.is_empty()),
+        version: if version.is_empty() { None } else { Some(version) },
         cordoned: spec.is_some_and(|spec| spec.unschedulable),
         control_plane: false,
     };

@@ -91,13 +91,16 @@ impl WorkloadTracker {
             match member.created_objects(kind, kind_state, now, deadline).await {
                 Ok(found) => new.extend(found),
                 Err(error) => {
-                    (*member_index, failure) = ((*member_index + 1) % self.members.len(), Some(error));
+                    *member_index = (*member_index + 1) % self.members.len();
+                    failure = Some(error);
                     break;
                 }
             }
         }
         // Workloads found before a failure would not be found again, so they are reported instead of the error.
-        if let Some(failure) = failure.filter(|_| new.is_empty()) {
+        if let Some(failure) = failure
+            && new.is_empty()
+        {
             return Err(failure);
         }
         if kinds.iter().flatten().all(|kind| kind.counted.0 == 0) {
@@ -127,11 +130,12 @@ impl EtcdMemberClient {
         let checkpoint = RevisionCheckpoint { revision: counted.revision, at: now };
         let fresh = WorkloadKindState { counted: (counted.count, checkpoint), listed: checkpoint, last_attempt: now };
         // The revision goes back when etcd is restored from a snapshot.
-        let before =
-            state.filter(|previous| previous.counted.1.revision <= checkpoint.revision && counted.count <= MAX_KEYS);
-        let Some(before) = before else {
-            *state = Some(fresh);
-            return Ok(Vec::new());
+        let before = match *state {
+            Some(before) if before.counted.1.revision <= checkpoint.revision && counted.count <= MAX_KEYS => before,
+            _ => {
+                *state = Some(fresh);
+                return Ok(Vec::new());
+            }
         };
         let failed = before.last_attempt > before.listed.at;
         let due = now.saturating_duration_since(before.last_attempt) >= RELIST_INTERVAL;
@@ -151,10 +155,15 @@ impl EtcdMemberClient {
             let KeyRangePage { keys, more, .. } = self.get_range(&start_key, page.clone(), deadline).await?;
             for (key, created) in keys.iter().filter(|(_, created)| *created > before.listed.revision) {
                 let since = if *created > before.counted.1.revision { before.counted.1 } else { before.listed };
-                let name = key.strip_prefix(prefix.as_bytes()).map(String::from_utf8_lossy);
-                new.extend(name.and_then(|name| display_name(kind, &name)).map(|name| (name, since.at)));
+                let Some(relative_key) = key.strip_prefix(prefix.as_bytes()) else { continue };
+                if let Some(name) = display_name(kind, &String::from_utf8_lossy(relative_key)) {
+                    new.push((name, since.at));
+                }
             }
-            let Some((last, _)) = keys.last().filter(|_| more) else { break };
+            if !more {
+                break;
+            }
+            let Some((last, _)) = keys.last() else { break };
             start_key = [last.as_slice(), &[0]].concat();
         }
         *state = Some(fresh);

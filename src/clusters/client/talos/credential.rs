@@ -40,8 +40,8 @@ pub struct TalosconfigSummary {
 /// # Errors
 /// [`CredentialError::Content`] with every problem in the file and its position.
 pub fn read_summary(file: &Path, context: Option<&str>) -> Result<TalosconfigSummary, CredentialError> {
-    read_context(file, context, |walk, name, context_node, is_only_context| {
-        require_certificate(walk, name, context_node)?;
+    read_context(file, context, |reader, name, context_node, is_only_context| {
+        require_certificate(reader, name, context_node)?;
         Some(TalosconfigSummary {
             context: name.to_owned(),
             is_only_context,
@@ -53,11 +53,11 @@ pub fn read_summary(file: &Path, context: Option<&str>) -> Result<TalosconfigSum
 
 /// Loads the credential and the endpoints of a context.
 pub(crate) fn load_credential(file: &Path, context: Option<&str>) -> Result<ContextCredential, CredentialError> {
-    read_context(file, context, |walk, name, context_node, _| {
-        require_certificate(walk, name, context_node)?;
-        let ca = decode_pem(walk, context_node, "ca");
-        let certificate = decode_pem(walk, context_node, "crt");
-        let key = decode_pem(walk, context_node, "key");
+    read_context(file, context, |reader, name, context_node, _| {
+        require_certificate(reader, name, context_node)?;
+        let ca = decode_pem(reader, context_node, "ca");
+        let certificate = decode_pem(reader, context_node, "crt");
+        let key = decode_pem(reader, context_node, "key");
         Some((PemCredentialLoader::from_pem(file, ca?, certificate?, key?), endpoints(context_node)))
     })
 }
@@ -68,37 +68,37 @@ fn read_context<T>(
     extract: impl FnOnce(&YamlReader<'_>, &str, &YamlNode, bool) -> Option<T>,
 ) -> Result<T, CredentialError> {
     let source = yaml::read_text(file, TALOSCONFIG_BYTES_MAX)?;
-    let walk = YamlReader::new(file, &source);
+    let reader = YamlReader::new(file, &source);
     if source.trim().is_empty() {
         // talosctl leaves an empty file when somebody runs it before there is a talosconfig.
-        walk.file_error(NO_CONTEXT_MESSAGE.to_owned());
-        return Ok(walk.finish(None)?);
+        reader.file_error(NO_CONTEXT_MESSAGE.to_owned());
+        return Ok(reader.finish(None)?);
     }
-    let extracted = yaml::parse(&walk).and_then(|root| {
-        let (name, context_node, is_only_context) = select_context(&walk, &root, context)?;
-        extract(&walk, name, context_node, is_only_context)
+    let extracted = yaml::parse(&reader).and_then(|root| {
+        let (name, context_node, is_only_context) = select_context(&reader, &root, context)?;
+        extract(&reader, name, context_node, is_only_context)
     });
-    Ok(walk.finish(extracted)?)
+    Ok(reader.finish(extracted)?)
 }
 
 /// Returns the requested context's name and node, and whether it is the only context.
 fn select_context<'n>(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     root: &'n YamlNode,
     requested: Option<&'n str>,
 ) -> Option<(&'n str, &'n YamlNode, bool)> {
-    let contexts = match optional_value(walk, root, "a talosconfig", "contexts")? {
-        Some(contexts) => walk.entries(contexts, "contexts")?,
+    let contexts = match optional_value(reader, root, "a talosconfig", "contexts")? {
+        Some(contexts) => reader.entries(contexts, "contexts")?,
         None => &[],
     };
     if contexts.is_empty() {
-        walk.file_error(NO_CONTEXT_MESSAGE.to_owned());
+        reader.file_error(NO_CONTEXT_MESSAGE.to_owned());
         return None;
     }
-    let current = optional_value(walk, root, "a talosconfig", "context")?;
+    let current = optional_value(reader, root, "a talosconfig", "context")?;
     let requested = match (requested, current) {
         (Some(name), _) => Some(name),
-        (None, Some(current)) => Some(walk.text(current, "the context")?),
+        (None, Some(current)) => Some(reader.text(current, "the context")?),
         (None, None) => None,
     };
     let names: Vec<String> =
@@ -108,20 +108,21 @@ fn select_context<'n>(
         names.join(", "),
         names[0]
     );
-    match requested.map(|requested| (requested, contexts.iter().find(|entry| entry.key == requested))) {
-        Some((name, Some(entry))) => return Some((name, &entry.value, contexts.len() == 1)),
-        Some((name, None)) => {
-            let place = current.map_or(root.position, |current| current.position);
-            walk.error(place, format!("there is no context {} in it; {hint}", yaml::quote_value(name)));
-        }
-        None => walk.error(root.position, format!("no context is the current one; {hint}")),
-    }
-    None
+    let Some(name) = requested else {
+        reader.error(root.position, format!("no context is the current one; {hint}"));
+        return None;
+    };
+    let Some(entry) = contexts.iter().find(|entry| entry.key == name) else {
+        let position = current.map_or(root.position, |current| current.position);
+        reader.error(position, format!("there is no context {} in it; {hint}", yaml::quote_value(name)));
+        return None;
+    };
+    Some((name, &entry.value, contexts.len() == 1))
 }
 
 /// Rejects contexts that authenticate without a client certificate, which defib does not support.
-fn require_certificate(walk: &YamlReader<'_>, name: &str, context: &YamlNode) -> Option<()> {
-    let entries = walk.entries(context, "the context")?;
+fn require_certificate(reader: &YamlReader<'_>, name: &str, context: &YamlNode) -> Option<()> {
+    let entries = reader.entries(context, "the context")?;
     let has_key =
         |key: &str| entries.iter().any(|entry| entry.key == key && !matches!(entry.value.value, YamlValue::Null));
     if has_key("auth") && !has_key("crt") {
@@ -131,7 +132,7 @@ fn require_certificate(walk: &YamlReader<'_>, name: &str, context: &YamlNode) ->
              Omni must allow that, and then marks the cluster as tainted",
             yaml::quote_value(name)
         );
-        walk.error(context.position, text);
+        reader.error(context.position, text);
         return None;
     }
     Some(())
@@ -160,15 +161,15 @@ fn string_values(context: &YamlNode, keys: &[&str]) -> Vec<String> {
 }
 
 /// Decodes the base64-encoded PEM text under `key`.
-fn decode_pem(walk: &YamlReader<'_>, context: &YamlNode, key: &str) -> Option<Vec<u8>> {
-    let Some(node) = optional_value(walk, context, "the context", key)? else {
-        walk.error(context.position, format!("the context needs a {key:?}"));
+fn decode_pem(reader: &YamlReader<'_>, context: &YamlNode, key: &str) -> Option<Vec<u8>> {
+    let Some(node) = optional_value(reader, context, "the context", key)? else {
+        reader.error(context.position, format!("the context needs a {key:?}"));
         return None;
     };
-    let encoded: String = walk.text(node, key)?.split_whitespace().collect();
+    let encoded: String = reader.text(node, key)?.split_whitespace().collect();
     let bytes = STANDARD.decode(encoded).ok();
     if bytes.is_none() {
-        walk.error(node.position, format!("{key} is not base64"));
+        reader.error(node.position, format!("{key} is not base64"));
     }
     bytes
 }
@@ -176,12 +177,12 @@ fn decode_pem(walk: &YamlReader<'_>, context: &YamlNode, key: &str) -> Option<Ve
 /// Returns the value of `key`, or `Some(None)` if it is missing, null or `""`, which talosctl treats alike. Unknown
 /// keys are ignored, because talosctl owns the file format.
 fn optional_value<'n>(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     map: &'n YamlNode,
     description: &str,
     key: &str,
 ) -> Option<Option<&'n YamlNode>> {
-    walk.entries(map, description)?;
+    reader.entries(map, description)?;
     Some(map.get(key))
 }
 

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::num::NonZeroU16;
 
 /// The default port of the Talos API.
 pub const TALOS_API_PORT: u16 = 50_000;
@@ -41,7 +42,10 @@ impl TalosEndpoint {
         if host.is_empty() || !host.chars().all(is_host_char) {
             return None;
         }
-        let port = port.map_or(Some(default_port), |port| port.parse().ok().filter(|port| *port > 0))?;
+        let port = match port {
+            Some(port) => port.parse::<NonZeroU16>().ok()?.get(),
+            None => default_port,
+        };
         Some(TalosEndpoint { host: host.to_owned(), port })
     }
 

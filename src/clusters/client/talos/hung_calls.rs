@@ -88,15 +88,13 @@ impl HungCallGuard {
             }
             tokio::spawn(OpenCall { call, backoff, answered: false }.run(request)).await.ok()
         };
-        timeout(time_limit, attempt).await.ok().flatten()
+        timeout(time_limit, attempt).await.ok()?
     }
 
     /// Records the machine's boot time. After a reboot, no earlier call is still open.
     pub(super) fn record_boot_time(&self, boot_time_s: u64) {
-        if lock_ignoring_poison(&self.boot_time_s)
-            .replace(boot_time_s)
-            .is_some_and(|known| boot_time_s > known.saturating_add(BOOT_TIME_TOLERANCE_S))
-        {
+        let previous = lock_ignoring_poison(&self.boot_time_s).replace(boot_time_s);
+        if previous.is_some_and(|known| boot_time_s > known.saturating_add(BOOT_TIME_TOLERANCE_S)) {
             lock_ignoring_poison(&self.gates).clear();
         }
     }

@@ -49,10 +49,9 @@ impl TalosClient {
         };
         let certificate_name = certificate::common_name(&server_certificate).unwrap_or_default();
         // Talos in a container has no firmware.
-        let uuid = decode_response::<SystemInformation>(system)
-            .ok()
-            .map(|system| sanitize_detail(&system.uuid).to_ascii_lowercase());
-        let uuid = uuid.filter(|uuid| !uuid.is_empty());
+        let system = decode_response::<SystemInformation>(system).unwrap_or_default();
+        let uuid = sanitize_detail(&system.uuid).to_ascii_lowercase();
+        let uuid = if uuid.is_empty() { None } else { Some(uuid) };
         Ok(MachineIdentity { host_name: sanitize_detail(&host.hostname), certificate_name, member_id, holds_vip, uuid })
     }
 

@@ -403,7 +403,7 @@ impl TalosClient {
         self.connection.await_response(deadline, call(machine_client(transport))).await.map_err(classify_action_error)
     }
 
-    /// Like `act`, for calls that Talos completes only while the caller waits.
+    /// Like `send_action`, for calls that Talos completes only while the caller waits.
     async fn send_blocking_action<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send + 'static>(
         &self,
         send_before: Instant,
@@ -464,9 +464,11 @@ fn spawn_detached<T: Send + 'static>(
 ) -> impl Future<Output = Result<T, Status>> {
     let call = tokio::spawn(awake_time::timeout(timeout, call));
     async move {
-        let timed_out = |_| Err(Status::deadline_exceeded("no answer"));
-        let task_failed = |error: tokio::task::JoinError| Err(Status::unknown(error.to_string()));
-        call.await.map_or_else(task_failed, |result| result.unwrap_or_else(timed_out))
+        match call.await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(Status::deadline_exceeded("no answer")),
+            Err(error) => Err(Status::unknown(error.to_string())),
+        }
     }
 }
 
@@ -475,13 +477,15 @@ fn single_message<T>(messages: Vec<T>, metadata: impl Fn(&T) -> Option<&wire::Me
     let Some(message) = messages.into_iter().next() else {
         return Err(ProbeFailure::Protocol("a reply without a message".to_owned()).into());
     };
-    let failure = metadata(&message).and_then(|metadata| {
+    if let Some(metadata) = metadata(&message) {
         let status = metadata.status.clone().unwrap_or_default();
         let text = if metadata.error.is_empty() { &status.message } else { &metadata.error };
         let code = if status.code == 0 { Code::Unknown } else { Code::from_i32(status.code) };
-        (!metadata.error.is_empty() || status.code != 0).then(|| classify_code(code, text))
-    });
-    failure.map_or(Ok(message), Err)
+        if !metadata.error.is_empty() || status.code != 0 {
+            return Err(classify_code(code, text));
+        }
+    }
+    Ok(message)
 }
 
 /// Returns the text with which Talos accepted an action. The text may be empty.
@@ -502,7 +506,10 @@ fn classify_action_error(error: ProbeError) -> TalosActionError {
 }
 
 fn parse_service(info: wire::ServiceInfo) -> TalosService {
-    let healthy = info.health.filter(|health| !health.unknown).map(|health| health.healthy);
+    let healthy = match info.health {
+        Some(health) if !health.unknown => Some(health.healthy),
+        _ => None,
+    };
     let events = info.events.unwrap_or_default().events;
     let event_times = |running: bool| {
         let events = events.iter().filter(move |event| (event.state == "Running") == running);
@@ -512,7 +519,7 @@ fn parse_service(info: wire::ServiceInfo) -> TalosService {
     let started_at = event_times(true).max();
     let stopped_at = event_times(false).filter(|at| started_at.is_some_and(|started_at| *at >= started_at)).min();
     let newest = events.iter().max_by_key(|event| event.ts.and_then(timestamp_to_unix_ms));
-    let message = newest.map(|event| sanitize_detail(&event.msg)).unwrap_or_default();
+    let last_event = newest.map(|event| sanitize_detail(&event.msg)).unwrap_or_default();
     let mut this_run = events.iter().rev().take_while(|event| event.state == "Running");
     let was_healthy = this_run.any(|event| event.msg == "Health check successful");
     TalosService {
@@ -521,7 +528,7 @@ fn parse_service(info: wire::ServiceInfo) -> TalosService {
         state: sanitize_detail(&info.state),
         healthy,
         ran_at: stopped_at.or(started_at).map(UnixMs),
-        last_event: message,
+        last_event,
     }
 }
 

@@ -174,9 +174,9 @@ fn decode_spec<R: CosiResource>(spec: Option<Vec<u8>>) -> Result<R, ResourceRead
     let Some(spec) = spec else {
         return Err(ResourceReadError::Probe(ProbeFailure::Protocol(format!("{} without content", R::TYPE)).into()));
     };
-    let garbage =
+    let malformed =
         |error: prost::DecodeError| ProbeFailure::Malformed(sanitize_detail(&format!("{}: {error}", R::TYPE)));
-    R::decode(&spec[..]).map_err(|error| ResourceReadError::Probe(garbage(error).into()))
+    R::decode(&spec[..]).map_err(|error| ResourceReadError::Probe(malformed(error).into()))
 }
 
 /// Returns Talos's name for a stage. Newer Talos versions may have stages that defib does not know.

@@ -24,10 +24,10 @@ impl<T: Clone> TtlCache<T> {
     }
 
     pub(super) fn get(&self, ttl: Duration) -> Option<T> {
-        self.lock_entry()
-            .as_ref()
-            .filter(|(requested_at, _)| requested_at.elapsed() < ttl)
-            .map(|(_, value)| value.clone())
+        match &*self.lock_entry() {
+            Some((requested_at, value)) if requested_at.elapsed() < ttl => Some(value.clone()),
+            _ => None,
+        }
     }
 
     pub(super) fn insert(&self, requested_at: Instant, value: T) {

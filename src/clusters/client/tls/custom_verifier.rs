@@ -22,20 +22,21 @@ pub(crate) fn from_fn(
     Arc::new(ClosureVerifier { verify, provider: Arc::new(rustls::crypto::ring::default_provider()) })
 }
 
-struct ClosureVerifier<Judge> {
-    verify: Judge,
+struct ClosureVerifier<Verify> {
+    verify: Verify,
     provider: Arc<CryptoProvider>,
 }
 
-impl<Judge> fmt::Debug for ClosureVerifier<Judge> {
+impl<Verify> fmt::Debug for ClosureVerifier<Verify> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Judged").finish_non_exhaustive()
+        f.debug_struct("ClosureVerifier").finish_non_exhaustive()
     }
 }
 
-impl<Judge> ServerCertVerifier for ClosureVerifier<Judge>
+impl<Verify> ServerCertVerifier for ClosureVerifier<Verify>
 where
-    Judge: Fn(&CertificateDer<'_>, &[CertificateDer<'_>], &ServerName<'_>, UnixTime) -> Result<(), Error> + Send + Sync,
+    Verify:
+        Fn(&CertificateDer<'_>, &[CertificateDer<'_>], &ServerName<'_>, UnixTime) -> Result<(), Error> + Send + Sync,
 {
     fn verify_server_cert(
         &self,

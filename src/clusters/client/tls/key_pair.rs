@@ -109,7 +109,9 @@ fn describe_key(der: &[u8]) -> String {
         return describe_rsa(&modulus);
     }
     let (algorithm, curve, inner) = parse_key_identifiers(der).unwrap_or_default();
-    if let Some(modulus) = rsa_modulus(inner).filter(|_| algorithm == RSA_OID) {
+    if let Some(modulus) = rsa_modulus(inner)
+        && algorithm == RSA_OID
+    {
         return describe_rsa(&modulus);
     }
     let name_of = |oid: &[u8]| KEY_TYPES.iter().find(|(identifier, _)| *identifier == oid).map(|(_, kind)| *kind);

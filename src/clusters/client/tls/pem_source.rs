@@ -64,10 +64,13 @@ impl PemSource {
             let found = pem::join_labels(&other_blocks);
             return Err(TlsCredentialError::MissingBlock { file: self.path().clone(), expected: "certificate", found });
         }
-        let parse = |block: PemBlock| {
-            certificate::validity(&block.content).is_some().then(|| CertificateDer::from(block.content))
-        };
-        let parsed: Option<Vec<_>> = certificate_blocks.into_iter().map(parse).collect();
-        parsed.ok_or_else(|| TlsCredentialError::BadCertificate(self.path().clone()))
+        let mut certificates = Vec::new();
+        for block in certificate_blocks {
+            if certificate::validity(&block.content).is_none() {
+                return Err(TlsCredentialError::BadCertificate(self.path().clone()));
+            }
+            certificates.push(CertificateDer::from(block.content));
+        }
+        Ok(certificates)
     }
 }

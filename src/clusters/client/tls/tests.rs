@@ -87,7 +87,7 @@ fn a_rotated_file_is_read_again() {
 #[test]
 fn debug_output_omits_key() {
     let files = PemCredentialLoader::from_pem("talosconfig", b"ca".to_vec(), b"crt".to_vec(), b"SECRET".to_vec());
-    assert_eq!(format!("{files:?}"), "Files(\"talosconfig\")");
+    assert_eq!(format!("{files:?}"), "PemCredentialLoader(\"talosconfig\")");
 }
 
 /// A temporary directory in which openssl runs.
