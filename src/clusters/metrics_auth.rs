@@ -58,16 +58,20 @@ pub fn load_metrics_auth(listen: &MetricsListenerConfig) -> Result<MetricsAuth, 
 /// Returns why Prometheus cannot scrape the metrics now: a file is unusable, or the certificate is outside its validity
 /// period.
 pub fn check_metrics_auth(listen: &MetricsListenerConfig) -> Option<MetricsAuthError> {
-    load_metrics_auth(listen).err().or_else(|| {
-        let (file, key) = listen.tls_files.clone()?;
-        let pair = load_certified_key(PemSource::File(file.clone()), PemSource::File(key)).ok()?;
-        match (validity(pair.cert.first()?)?, SystemTime::now()) {
-            ((not_before, _), now) if now < not_before => {
-                Some(TlsCredentialError::NotYetValid { file, not_before }.into())
-            }
-            ((_, not_after), now) => (not_after < now).then(|| TlsCredentialError::Expired { file, not_after }.into()),
-        }
-    })
+    if let Err(error) = load_metrics_auth(listen) {
+        return Some(error);
+    }
+    let (file, key) = listen.tls_files.clone()?;
+    let pair = load_certified_key(PemSource::File(file.clone()), PemSource::File(key)).ok()?;
+    let (not_before, not_after) = validity(pair.cert.first()?)?;
+    let now = SystemTime::now();
+    if now < not_before {
+        Some(TlsCredentialError::NotYetValid { file, not_before }.into())
+    } else if not_after < now {
+        Some(TlsCredentialError::Expired { file, not_after }.into())
+    } else {
+        None
+    }
 }
 
 /// Periodically reports the result of [`check_metrics_auth`] as subsystem health, until the future is dropped.
@@ -77,7 +81,8 @@ pub async fn monitor_metrics_auth(listen: MetricsListenerConfig) {
         let files = listen.clone();
         let Ok(error) = tokio::task::spawn_blocking(move || check_metrics_auth(&files)).await else { return };
         let message = error.map(|error| format_error_chain(&error));
-        if let (true, Some(message)) = (health.report(message.clone()), message) {
+        let has_changed = health.report(message.clone());
+        if has_changed && let Some(message) = message {
             tracing::warn!("metrics-listen does not work: {message}");
         }
         tokio::time::sleep(CHECK_INTERVAL).await;

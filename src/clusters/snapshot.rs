@@ -2,7 +2,7 @@
 //!
 //! The file is either complete or absent. Data is written to `FILE.partial`, readable only by its owner, which becomes
 //! `FILE` once it matches etcd's trailing hash and is synced. Existing files are never overwritten. Retention is in
-//! `folder`. Does not schedule or restore snapshots.
+//! `directory`. Does not schedule or restore snapshots.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -82,15 +82,11 @@ pub async fn save_snapshot(member: &EtcdMemberClient, file: &Path) -> Result<Sav
         opened => opened.map_err(write_error)?,
     };
     let _cleanup = PartialFileGuard(partial.clone());
-    match download(&mut snapshot, output, &partial).await {
-        Ok((saved, output)) => {
-            let partial = partial.clone();
-            let file = file.to_owned();
-            let persisted = run_blocking(move || persist(&output, &partial, &file)).await;
-            persisted.map(|()| saved).map_err(write_error)
-        }
-        Err(error) => Err(error),
-    }
+    let (saved, output) = download(&mut snapshot, output, &partial).await?;
+    let source = partial.clone();
+    let destination = file.to_owned();
+    run_blocking(move || persist(&output, &source, &destination)).await.map_err(write_error)?;
+    Ok(saved)
 }
 
 /// Deletes the partial file on drop: after success, an error, or cancellation.
@@ -130,7 +126,10 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
 fn persist(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
     output.sync_all()?;
     std::fs::hard_link(partial, file)?;
-    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = match file.parent() {
+        Some(dir) if !dir.as_os_str().is_empty() => dir,
+        _ => Path::new("."),
+    };
     let synced = std::fs::remove_file(partial).and_then(|()| File::open(dir)?.sync_all());
     if synced.is_err() {
         // The name may not survive a crash, so the file is removed.

@@ -87,11 +87,15 @@ impl StepExecutor {
             let talos = self.clients.talos(step.cluster(), step.node());
             talos.ok_or_else(|| StepOutcome::Failed(format!("no Talos API is configured for {}", step.node())))
         };
+        if is_late {
+            return Err(StepOutcome::Withdrawn("it came too late to be started".to_owned()));
+        }
         Ok(match step.action() {
-            _ if is_late => return Err(StepOutcome::Withdrawn("it came too late to be started".to_owned())),
             Action::Vm { operation, location, deadline } => {
-                let vm = self.clients.vm(step.cluster(), step.node()).zip(location.as_ref());
-                let Some((machine, location)) = vm else { return Err(no_hypervisor(step)) };
+                let Some(machine) = self.clients.vm(step.cluster(), step.node()) else {
+                    return Err(no_hypervisor(step));
+                };
+                let Some(location) = location.as_ref() else { return Err(no_hypervisor(step)) };
                 machine.request(VmRequest { operation: *operation, location, send_before, timeout: *deadline }).await
             }
             Action::ReclaimSpace { deadline } => {

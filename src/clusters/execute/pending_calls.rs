@@ -2,7 +2,7 @@
 //!
 //! Talos restarts a service only while the caller waits: it stops the service, and starts it again only if the caller
 //! is still connected. Otherwise the service stays stopped, and a container that fails to exit is not killed. So defib
-//! waits for these calls before it exits. The timeout is in `client::talos_client`, and the progress messages are in
+//! waits for these calls before it exits. The timeout is in `client::talos`, and the progress messages are in
 //! `daemon`.
 
 use std::collections::BTreeMap;
@@ -40,11 +40,12 @@ impl PendingTalosCalls {
     /// Registers the step as pending. Returns `None` if the step completes without a connected caller.
     pub(super) fn register(&self, step: &StepPermit, address: Option<IpAddr>) -> Option<PendingCallGuard> {
         let needs_caller = matches!(step.action(), Action::RestartService { .. } | Action::RestartContainer { .. });
-        needs_caller.then(|| {
-            let call = PendingTalosCall { action: step.action().clone(), node: step.node().clone(), address };
-            self.0.send_modify(|calls| drop(calls.insert(step.id().clone(), call)));
-            PendingCallGuard { pending_calls: self.clone(), step: step.id().clone() }
-        })
+        if !needs_caller {
+            return None;
+        }
+        let call = PendingTalosCall { action: step.action().clone(), node: step.node().clone(), address };
+        self.0.send_modify(|calls| drop(calls.insert(step.id().clone(), call)));
+        Some(PendingCallGuard { pending_calls: self.clone(), step: step.id().clone() })
     }
 
     /// Returns all pending calls.

@@ -107,7 +107,9 @@ async fn replace(
             .map_err(|error| StepError::from_etcd_error(&format!("removal by {name}"), &error))?;
         completed.push(format!("member {id:x} removed"));
     }
-    for &id in membership.target_id.iter().chain(&membership.removed_corrupt_ids) {
+    let mut corrupt_ids: Vec<u64> = Vec::from_iter(membership.target_id);
+    corrupt_ids.extend_from_slice(&membership.removed_corrupt_ids);
+    for id in corrupt_ids {
         peer.disarm_corrupt(id, deadline)
             .await
             .map_err(|error| StepError::from_etcd_error(&format!("disarming by {name}"), &error))?;
@@ -235,7 +237,7 @@ async fn fetch_hashes(
 
 /// Returns whether the target's store differs from its peers' stores, or an error if the comparison is inconclusive.
 fn store_differs(peer_hashes: &[EtcdStoreHash], target_hash: EtcdStoreHash) -> Result<bool, String> {
-    let Some(first) = peer_hashes.first().filter(|_| peer_hashes.len() > 1) else {
+    let [first, _, ..] = peer_hashes else {
         return Err("two others are needed to tell which store is right".to_owned());
     };
     if peer_hashes.iter().any(|peer| peer.compact_revision != target_hash.compact_revision) {

@@ -93,9 +93,8 @@ impl IncidentLogArchiver {
         workers.retain(|name| !control_planes.contains(name));
         let quota = self.bytes_max / FULL_ARCHIVE_COUNT;
         let mut stream_archives = Vec::new();
-        for (names, streams, quota) in
-            [(control_planes, &LogStream::ALL[..], quota / 4 * 3), (workers, &[LogStream::Kernel], quota / 4)]
-        {
+        let groups = [(control_planes, &LogStream::ALL[..], quota / 4 * 3), (workers, &[LogStream::Kernel], quota / 4)];
+        for (names, streams, quota) in groups {
             let quota = quota / (names.len() * streams.len()).max(1) as u64;
             for (name, &stream) in names.iter().flat_map(|name| streams.iter().map(move |stream| (name, stream))) {
                 let source = NodeLog(self.log_dir.nodes_dir().join(encode_file_name(cluster)).join(name));
@@ -158,15 +157,20 @@ impl StreamArchive {
             && let Some(line) = self.source.find(is_evidence)
         {
             let encoded = line?.to_json_line();
-            let remaining = self.remaining_bytes.checked_sub(encoded.len() as u64);
-            self.remaining_bytes = remaining.unwrap_or(0);
-            bytes.extend(remaining.map(|_| encoded).unwrap_or_default());
+            let encoded_len = encoded.len() as u64;
+            if encoded_len <= self.remaining_bytes {
+                bytes.extend(encoded);
+            }
+            self.remaining_bytes = self.remaining_bytes.saturating_sub(encoded_len);
         }
         self.write(log_dir, &bytes)
     }
 
     fn write(&self, log_dir: &LogDirectory, bytes: &[u8]) -> io::Result<bool> {
-        Ok(!bytes.is_empty() && append_to_file(log_dir, &self.destination.segment_path(self.stream, 0), bytes)? > 0)
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        Ok(append_to_file(log_dir, &self.destination.segment_path(self.stream, 0), bytes)? > 0)
     }
 }
 
@@ -181,7 +185,8 @@ fn measure_archive(archive_dir: &Path) -> io::Result<(i64, u64)> {
     let mut bytes = 0;
     for (_, node) in super::list_logs(archive_dir)? {
         for file in list_dir(node.as_ref())?.iter().filter_map(|file| file.metadata().ok()) {
-            (last_ms, bytes) = (last_ms.max(modified_ms(&file)), bytes + disk_usage(file.len()));
+            last_ms = last_ms.max(modified_ms(&file));
+            bytes += disk_usage(file.len());
         }
     }
     Ok((last_ms, bytes))

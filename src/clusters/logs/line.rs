@@ -91,7 +91,9 @@ impl LogLine {
         let service = take_string("talos-service");
         let facility = if service.is_none() { take_string("facility") } else { None };
         let kernel = facility.map(|facility| {
-            let [seq, ..] = ["seq", "clock", "priority"].map(|name| fields.remove(name));
+            let seq = fields.remove("seq");
+            fields.remove("clock");
+            fields.remove("priority");
             KernelLogFields {
                 facility: sanitize(&facility, MAX_NAME_BYTES),
                 seq: seq.and_then(|seq| seq.as_u64()).unwrap_or(0),
@@ -149,7 +151,9 @@ impl fmt::Display for LogLine {
         if self.from_vip {
             write!(f, "[from the VIP] ")?;
         }
-        if let Some(written_ms) = self.written_ms.filter(|ms| ms.abs_diff(self.received_ms) > TIMESTAMP_SKEW_MS) {
+        if let Some(written_ms) = self.written_ms
+            && written_ms.abs_diff(self.received_ms) > TIMESTAMP_SKEW_MS
+        {
             write!(f, "[written {}] ", wall_clock::format_date_time(written_ms))?;
         }
         write!(f, "{} {}: {}", self.service, self.level, self.text)

@@ -49,8 +49,8 @@ impl LogDirectory {
         LogDirectory(journal.join("logs"))
     }
 
-    pub fn node_log(&self, cluster: &str, node_log: &str) -> NodeLog {
-        NodeLog(self.nodes_dir().join(encode_file_name(cluster)).join(encode_file_name(node_log)))
+    pub fn node_log(&self, cluster: &str, node: &str) -> NodeLog {
+        NodeLog(self.nodes_dir().join(encode_file_name(cluster)).join(encode_file_name(node)))
     }
 
     /// Returns the log for addresses that belong to no node.
@@ -95,8 +95,8 @@ impl LogDirectory {
         self.0.join("incidents")
     }
 
-    fn incident_dir(&self, cluster: &str, incident_dir: &str) -> PathBuf {
-        self.incidents_dir().join(encode_file_name(cluster)).join(encode_file_name(incident_dir))
+    fn incident_dir(&self, cluster: &str, incident: &str) -> PathBuf {
+        self.incidents_dir().join(encode_file_name(cluster)).join(encode_file_name(incident))
     }
 
     fn lock_path(&self) -> PathBuf {
@@ -182,7 +182,7 @@ fn list_logs(dir: &Path) -> io::Result<Vec<(String, NodeLog)>> {
 
 /// Returns a directory's entries sorted by name, or an empty list if the directory does not exist.
 fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = ignore_not_found(std::fs::read_dir(dir))?.into_iter().flatten();
+    let Some(entries) = ignore_not_found(std::fs::read_dir(dir))? else { return Ok(Vec::new()) };
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)

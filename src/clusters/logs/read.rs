@@ -61,7 +61,8 @@ impl LogReader {
             for number in cursor.log.segment_numbers(cursor.stream)?.into_iter().rev() {
                 let size = ignore_not_found(cursor.log.segment_path(cursor.stream, number).metadata())?
                     .map_or(0, |file| file.len());
-                (cursor.segment_number, cursor.offset) = (number, size.saturating_sub(remaining));
+                cursor.segment_number = number;
+                cursor.offset = size.saturating_sub(remaining);
                 remaining = remaining.saturating_sub(size);
                 if remaining == 0 {
                     break;
@@ -102,7 +103,8 @@ impl StreamCursor {
         let first = self.segment_number;
         for number in numbers.into_iter().filter(|number| *number >= first) {
             if number > self.segment_number {
-                (self.segment_number, self.offset) = (number, 0);
+                self.segment_number = number;
+                self.offset = 0;
             }
             let Some(mut file) = ignore_not_found(File::open(self.log.segment_path(self.stream, number)))? else {
                 continue;

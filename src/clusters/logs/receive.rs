@@ -117,7 +117,8 @@ impl LeakyBucket {
     /// Adds bytes. Returns how long until the sender is within its limit again.
     fn add(&mut self, bytes: u64, limits: SenderLimits, now: MonotonicTime) -> Duration {
         let drained = now.0.saturating_sub(self.updated_at.0).saturating_mul(limits.bytes_per_s) / 1_000;
-        (self.bytes, self.updated_at) = (self.bytes.saturating_sub(drained).saturating_add(bytes), now);
+        self.bytes = self.bytes.saturating_sub(drained).saturating_add(bytes);
+        self.updated_at = now;
         let excess = self.bytes.saturating_sub(limits.burst_bytes);
         Duration::from_millis(excess.saturating_mul(1_000).div_ceil(limits.bytes_per_s))
     }
@@ -224,18 +225,22 @@ impl LogReceiver {
             let node = self.senders.resolve(from).0;
             let same_sender: Vec<usize> =
                 (0..open.len()).filter(|index| self.senders.resolve(open[*index].0).0 == node).collect();
-            if let Some(oldest) = same_sender
-                .first()
-                .filter(|_| same_sender.len() >= SenderLimits::for_node(node.as_ref()).max_connections)
+            if same_sender.len() >= SenderLimits::for_node(node.as_ref()).max_connections
+                && let Some(oldest) = same_sender.first()
             {
                 open.remove(*oldest).1.abort();
             }
             if open.len() >= self.connections_max {
                 let lowest =
                     open.iter().enumerate().map(|(index, (from, _))| (self.senders.priority(*from), index)).min();
-                let evicted = lowest.filter(|(priority, _)| *priority < self.senders.priority(from));
-                let evicted = evicted.map(|(_, index)| open.remove(index)).inspect(|(_, task)| task.abort());
-                let closed = evicted.map_or(from, |(address, _)| address);
+                let closed = match lowest {
+                    Some((priority, index)) if priority < self.senders.priority(from) => {
+                        let (address, task) = open.remove(index);
+                        task.abort();
+                        address
+                    }
+                    _ => from,
+                };
                 let now = self.clock.tick();
                 if warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL) {
                     warned_at = Some(now);
@@ -314,7 +319,8 @@ impl LogReceiver {
         let state = &mut *self.lock_state();
         let sender = state.sender_states.entry(node.clone()).or_default();
         let lost = dropped + lines.iter().map(|line| line.dropped).sum::<u64>();
-        if lost > 0 && !std::mem::replace(&mut sender.warned, true) {
+        if lost > 0 && !sender.warned {
+            sender.warned = true;
             tracing::warn!(%from, "log lines are dropped: they are too many, too long, or not Talos's json_lines");
         }
         let (Some(first), Some(store)) = (lines.first_mut(), &mut state.store) else {
@@ -326,12 +332,14 @@ impl LogReceiver {
         for line in &mut lines {
             line.from_vip = from_vip;
             // Unknown senders share an account, so the count may be another sender's.
-            line.dropped *= u64::from(node.is_some());
+            if node.is_none() {
+                line.dropped = 0;
+            }
         }
-        let log = node.map_or_else(
-            || self.log_dir.unknown_senders_log(),
-            |(cluster, name)| self.log_dir.node_log(&cluster, &name),
-        );
+        let log = match node {
+            Some((cluster, name)) => self.log_dir.node_log(&cluster, &name),
+            None => self.log_dir.unknown_senders_log(),
+        };
         let written = store.append(&log, &lines);
         state.write_failed = written.is_err();
         if let Err(error) = written {
@@ -357,7 +365,8 @@ impl LineBatch {
         self.cost += raw.len() as u64 + LINE_OVERHEAD_BYTES;
         match LogLine::parse(raw, self.from, self.received_ms) {
             Some(line) => self.lines.push(LogLine { dropped: std::mem::take(&mut self.dropped), ..line }),
-            None => self.dropped += u64::from(!raw.trim_ascii().is_empty()),
+            None if raw.trim_ascii().is_empty() => {}
+            None => self.dropped += 1,
         }
     }
 }
@@ -379,7 +388,8 @@ impl LineSplitter {
         }
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             if !self.skipping && self.line.len() + piece.len() > MAX_LINE_BYTES {
-                (self.line, self.skipping) = (Vec::new(), true);
+                self.line = Vec::new();
+                self.skipping = true;
                 batch.dropped += 1;
                 batch.cost += MAX_LINE_BYTES as u64;
             }

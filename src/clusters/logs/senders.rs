@@ -54,7 +54,12 @@ impl SenderRegistry {
     pub(super) fn resolve(&self, address: IpAddr) -> (Option<SenderNode>, bool) {
         let addresses = self.lock_addresses();
         let tables = [(&addresses.configured, false), (&addresses.vips, true), (&addresses.discovered, false)];
-        tables.into_iter().find_map(|(owners, vip)| Some((owners.get(&address)?.clone(), vip))).unwrap_or((None, false))
+        for (owners, is_vip) in tables {
+            if let Some(owner) = owners.get(&address) {
+                return (owner.clone(), is_vip);
+            }
+        }
+        (None, false)
     }
 
     pub(super) fn priority(&self, address: IpAddr) -> SenderPriority {
@@ -76,7 +81,10 @@ fn index_by_address(nodes: impl IntoIterator<Item = (String, String, IpAddr)>) -
     let mut owners = AddressOwners::new();
     for (cluster, name, address) in nodes {
         let node = (cluster, name);
-        owners.entry(address.to_canonical()).or_insert_with(|| Some(node.clone())).take_if(|first| *first != node);
+        let owner = owners.entry(address.to_canonical()).or_insert_with(|| Some(node.clone()));
+        if owner.as_ref() != Some(&node) {
+            *owner = None;
+        }
     }
     owners
 }

@@ -51,9 +51,9 @@ impl LogStore {
     /// Scans the existing segments and deletes those that exceed the limit.
     pub(super) fn open(log_dir: &LogDirectory, bytes_max: u64) -> io::Result<LogStore> {
         let mut store = LogStore { log_dir: log_dir.clone(), bytes_max, streams: BTreeMap::new() };
-        for log in
-            second_level_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLog).chain([log_dir.unknown_senders_log()])
-        {
+        let mut logs: Vec<NodeLog> = second_level_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLog).collect();
+        logs.push(log_dir.unknown_senders_log());
+        for log in logs {
             for stream in LogStream::ALL {
                 for number in log.segment_numbers(stream)? {
                     let Some(file) = ignore_not_found(log.segment_path(stream, number).metadata())? else { continue };
@@ -87,10 +87,10 @@ impl LogStore {
         let max_segment_bytes = (self.bytes_max / (8 * self.streams.len().max(32) as u64)).max(CHUNK_BYTES as u64);
         let files = self.streams.entry((log.clone(), stream)).or_default();
         let newest = files.segments.back();
-        let number = match newest.filter(|newest| files.appendable && newest.bytes < max_segment_bytes) {
-            Some(newest) => newest.number,
+        let number = match newest {
+            Some(newest) if files.appendable && newest.bytes < max_segment_bytes => newest.number,
             // A following reader needs increasing numbers, even after all segments were deleted.
-            None => newest.map_or(0, |newest| newest.number.saturating_add(1)).max(now_ms.unsigned_abs()),
+            _ => newest.map_or(0, |newest| newest.number.saturating_add(1)).max(now_ms.unsigned_abs()),
         };
         let written = append_to_file(&self.log_dir, &log.segment_path(stream, number), chunk);
         files.appendable = written.is_ok();
@@ -100,7 +100,7 @@ impl LogStore {
             Err(_) => log.segment_path(stream, number).metadata().map_or(0, |file| file.len()),
         };
         let same_segment = files.segments.back().is_some_and(|newest| newest.number == number);
-        let previous_bytes = same_segment.then(|| files.segments.pop_back()).flatten().map_or(0, |newest| newest.bytes);
+        let previous_bytes = if same_segment { files.segments.pop_back().map_or(0, |newest| newest.bytes) } else { 0 };
         if bytes == 0 {
             let _ = std::fs::remove_file(log.segment_path(stream, number));
         } else {

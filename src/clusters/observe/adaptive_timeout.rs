@@ -80,7 +80,9 @@ impl AdaptiveTimeout {
                 ((round_trip * 7 + latency) / 8, (deviation * 3 + round_trip.abs_diff(latency)) / 4)
             }
         });
-        (self.timeouts, self.throttled_count, self.backoff) = (0, 0, Duration::ZERO);
+        self.timeouts = 0;
+        self.throttled_count = 0;
+        self.backoff = Duration::ZERO;
     }
 
     pub fn record_timeout(&mut self) {

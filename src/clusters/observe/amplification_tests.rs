@@ -18,7 +18,7 @@ use super::*;
 use crate::client::kubernetes::tests::TlsFixture;
 use crate::client::testing::{LOOPBACK, TestCa};
 
-const CHILD_TEST_NAME: &str = "observe::amplified::the_asker_with_little_memory";
+const CHILD_TEST_NAME: &str = "observe::amplification_tests::child_probes_under_memory_limit";
 const MEMORY_KIB: u32 = 512 * 1024;
 /// The default gRPC message size limit.
 const RESPONSE_BYTES: usize = 4 * 1024 * 1024 - 16;
@@ -76,14 +76,17 @@ async fn decoded_response_size_is_bounded() {
     child.env("MALLOC_ARENA_MAX", "1");
     let output = tokio::task::spawn_blocking(move || child.output().unwrap()).await.unwrap();
     server.abort();
-    let to_text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "{}{}", to_text(&output.stdout), to_text(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}{stderr}");
+    // The child also succeeds if the name matches no test.
+    assert!(stdout.contains("test result: ok. 1 passed;"), "{CHILD_TEST_NAME} did not run: {stdout}");
 }
 
 /// Runs all probes concurrently, three times.
 #[tokio::test]
 #[ignore = "the test above runs it, with little memory"]
-async fn the_asker_with_little_memory() {
+async fn child_probes_under_memory_limit() {
     let port = std::env::var("PORT").unwrap().parse().unwrap();
     let dir = std::path::PathBuf::from(std::env::var("FOLDER").unwrap());
     let [ca, certificate, key] = ["ca.crt", "client.crt", "client.key"].map(|name| dir.join(name));
@@ -98,9 +101,10 @@ async fn the_asker_with_little_memory() {
     let observer = Arc::new(ClusterObserver::new(&[cluster], &[], Clock::start()));
     for _ in 0..3 {
         let mut probes = tokio::task::JoinSet::new();
-        for (target, path, kind) in
-            observer.probe_requests().into_iter().filter(|(_, path, _)| *path != ProbePath::Local)
-        {
+        for (target, path, kind) in observer.probe_requests() {
+            if path == ProbePath::Local {
+                continue;
+            }
             let observer = Arc::clone(&observer);
             probes.spawn(async move { (path, kind, observer.probe(&target, kind).await.outcome) });
         }

@@ -11,7 +11,10 @@ use super::log_time::parse_rfc3339_ms;
 /// Returns the time of an apply request, or `None` for any other line.
 pub fn parse_apply_time(line: &str) -> Option<UnixMs> {
     let (head, message) = line.split_once("]: ")?;
-    let (_, time) = head.split_once('[').filter(|_| message.starts_with("[talos] apply config request: mode "))?;
+    if !message.starts_with("[talos] apply config request: mode ") {
+        return None;
+    }
+    let (_, time) = head.split_once('[')?;
     parse_rfc3339_ms(time).map(UnixMs)
 }
 

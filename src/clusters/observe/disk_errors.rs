@@ -76,9 +76,9 @@ fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
 fn parse_failing_device(message: &str) -> Option<(&str, bool)> {
     let until = |text, end: fn(char) -> bool| str::split(text, end).next();
     // Page cache and block layer messages. Older kernels prefix them with the function name.
-    for marker in
-        ["I/O error, dev ", "critical medium error, dev ", "Buffer I/O error on dev ", "Buffer I/O error on device "]
-    {
+    let markers =
+        ["I/O error, dev ", "critical medium error, dev ", "Buffer I/O error on dev ", "Buffer I/O error on device "];
+    for marker in markers {
         if let Some((_, device)) = message.split_once(marker) {
             return Some((until(device, |c| c == ',' || c == ' ')?, false));
         }
@@ -87,27 +87,26 @@ fn parse_failing_device(message: &str) -> Option<(&str, bool)> {
         return Some((until(rest, |c| c == ')')?, false));
     }
     if let Some(rest) = message.strip_prefix("EXT4-fs (") {
-        return rest
-            .split_once("): ")
-            .filter(|(_, text)| text.starts_with("Remounting filesystem read-only"))
-            .map(|(device, _)| (device, true));
+        let (device, text) = rest.split_once("): ")?;
+        return if text.starts_with("Remounting filesystem read-only") { Some((device, true)) } else { None };
     }
     if let Some((device, text)) = message.strip_prefix("XFS (").and_then(|rest| rest.split_once("): ")) {
         let permanent = text.contains("hutting down filesystem") || text.starts_with("Filesystem has been shut down");
         let error_prefixes =
             ["log I/O error", "metadata I/O error", "Corruption ", "Metadata corruption", "Metadata CRC error"];
-        return (permanent || error_prefixes.iter().any(|prefix| text.starts_with(prefix)))
-            .then_some((device, permanent));
+        let is_error = permanent || error_prefixes.iter().any(|prefix| text.starts_with(prefix));
+        return if is_error { Some((device, permanent)) } else { None };
     }
     if let Some((device, text)) = message.strip_prefix("nvme ").and_then(|rest| rest.split_once(": ")) {
         let fatal_prefixes = ["Disabling device after reset failure", "Removing after probe failure"];
         let permanent = fatal_prefixes.iter().any(|prefix| text.starts_with(prefix));
         let times_out = text.starts_with("I/O ") && text.contains(" timeout, ");
-        return (permanent || times_out || text.starts_with("controller is down")).then_some((device, permanent));
+        let is_error = permanent || times_out || text.starts_with("controller is down");
+        return if is_error { Some((device, permanent)) } else { None };
     }
     // Optical drives get PACKET commands.
     let (device, command) = message.split_once(": failed command: ")?;
-    (device.starts_with("ata") && !command.contains("PACKET")).then_some((device, false))
+    if device.starts_with("ata") && !command.contains("PACKET") { Some((device, false)) } else { None }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //!   the same for a memory cgroup. Before that it reports who used the memory (`report`). If it then kills the whole
 //!   container (`memory.oom.group`), it logs the same process once more.
 //! - From Talos 1.12 on, Talos's own out-of-memory controller kills whole cgroups before the kernel has to. It logs the
-//!   cgroup's folder, which ends in the pod's UID. The next line has the numbers of the processes, never a name. The
+//!   cgroup's path, which ends in the pod's UID. The next line has the numbers of the processes, never a name. The
 //!   sandboxes of the machine's pods show which pod has the UID. An empty list of processes means that the cgroup had
 //!   no process left; a machine without memory writes two such pairs a second.
 //!
@@ -96,7 +96,7 @@ impl OomKillCollector {
         };
         let Some(at_ms) = parse_time(head) else { return };
         let by_kernel = matches!(victim, OomVictim::Process(_));
-        let report = by_kernel.then(|| std::mem::take(&mut self.report).finish(message, at_ms)).flatten();
+        let report = if by_kernel { std::mem::take(&mut self.report).finish(message, at_ms) } else { None };
         let kills = self.by_victim.entry(victim).or_default();
         let in_window = |other_ms: i64| other_ms.abs_diff(at_ms) < GROUP_KILL_WINDOW_MS;
         let is_duplicate =
@@ -141,11 +141,11 @@ impl OomKillCollector {
 
     /// Returns the kills, oldest first. Ages are relative to `now_unix_ms`. A timestamp in the future has age 0.
     pub fn finish(self, pods: &[PodContainer], now_unix_ms: i64) -> KernelLog {
-        let to_oom_kill = |process: &str, to_oom_kill: OomKillRecord| OomKill {
+        let to_oom_kill = |process: &str, record: OomKillRecord| OomKill {
             process: process.to_owned(),
-            rss_bytes: to_oom_kill.rss_bytes,
-            age: age_at(to_oom_kill.at_ms, now_unix_ms),
-            report: to_oom_kill.report,
+            rss_bytes: record.rss_bytes,
+            age: age_at(record.at_ms, now_unix_ms),
+            report: record.report,
         };
         let all_kills = self.by_victim.into_iter().flat_map(|(victim, kills)| {
             let name = victim.display_name(pods);
@@ -165,7 +165,10 @@ impl OomVictim {
             OomVictim::Process(name) => return name.clone(),
             OomVictim::Cgroup(cgroup) => cgroup,
         };
-        let Some(uid) = cgroup.strip_prefix("pod").filter(|uid| !uid.is_empty()) else { return cgroup.clone() };
+        let uid = cgroup.strip_prefix("pod").unwrap_or_default();
+        if uid.is_empty() {
+            return cgroup.clone();
+        }
         match pods.iter().find(|row| row.pod_uid == uid) {
             Some(row) if row.pod.starts_with(APISERVER_POD_PREFIX) => APISERVER.to_owned(),
             Some(row) => row.pod.clone(),
@@ -185,7 +188,10 @@ fn retain_newest(mut kills: Vec<OomKill>) -> impl Iterator<Item = OomKill> {
 }
 
 fn parse_kernel_kill(message: &str) -> Option<(String, u64)> {
-    let (_, rest) = message.split_once(KERNEL_KILL_MARKER).filter(|(before, _)| before.contains("ut of memory"))?;
+    let (before, rest) = message.split_once(KERNEL_KILL_MARKER)?;
+    if !before.contains("ut of memory") {
+        return None;
+    }
     let (process, stats) = rest.split_once('(')?.1.split_once(')')?;
     let rss = stats.split_once("anon-rss:").and_then(|(_, rss)| rss.split_once("kB")?.0.parse::<u64>().ok());
     Some((sanitize_name(process), rss.unwrap_or(0).saturating_mul(1_024)))
@@ -205,8 +211,8 @@ fn field_value<'a>(fields: &'a str, key: &str) -> Option<&'a str> {
 /// Returns the last component of a quoted path.
 fn last_path_component(path: &str) -> Option<String> {
     let (path, _) = path.strip_prefix('"')?.split_once('"')?;
-    let component = path.rsplit('/').next().filter(|component| !component.is_empty())?;
-    Some(sanitize_name(component))
+    let component = path.rsplit('/').next()?;
+    if component.is_empty() { None } else { Some(sanitize_name(component)) }
 }
 
 /// Sanitizes a process or cgroup name, which any workload can choose.

@@ -9,7 +9,7 @@ use defib_engine::observation::{ContainerExit, ExitCause};
 use serde_json::Value;
 
 use super::log_time::{age_at, parse_rfc3339_ms};
-use super::pod_errors::split_quoted;
+use super::pod_errors::unquote;
 use crate::client::sanitize_detail;
 
 /// Longer lines are ignored. The runtime splits lines at 16 KiB.
@@ -94,24 +94,29 @@ pub fn apply_exit_code(exit: ContainerExit, container_id: &str, runtime_log: &st
 }
 
 /// Splits a runtime log line into its time and message.
-fn parse_line(parse_line: &str) -> Option<(i64, &str)> {
-    let mut parts = parse_line.splitn(4, ' ');
+fn parse_line(line: &str) -> Option<(i64, &str)> {
+    let mut parts = line.splitn(4, ' ');
     let time = parts.next()?;
     let stream = parts.next()?;
     let _tag = parts.next()?;
     let message = parts.next()?;
-    matches!(stream, "stdout" | "stderr").then_some((parse_rfc3339_ms(time)?, message))
+    if !matches!(stream, "stdout" | "stderr") {
+        return None;
+    }
+    Some((parse_rfc3339_ms(time)?, message))
 }
 
 /// Returns the fatal error in a message, if any.
 fn parse_fatal_error(message: &str) -> Option<String> {
     if message.starts_with('{') {
         let json: Value = serde_json::from_str(message).ok()?;
-        let is_fatal = json.get("msg")?.as_str()? == "command failed";
-        return json.get("err")?.as_str().filter(|_| is_fatal).map(str::to_owned);
+        if json.get("msg")?.as_str()? != "command failed" {
+            return None;
+        }
+        return json.get("err")?.as_str().map(str::to_owned);
     }
     if let Some((_, error)) = message.split_once("\"command failed\" err=") {
-        return Some(split_quoted(error).map_or_else(|| error.to_owned(), |(error, _)| error));
+        return Some(unquote(error));
     }
     // klog's header is `F1012 22:41:22.879839       1 instance.go:290] `.
     let is_fatal = message.strip_prefix('F').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
@@ -130,7 +135,8 @@ fn classify_error(error: &str) -> Option<ExitCause> {
     let contains_any = |patterns: &[&str]| patterns.iter().any(|pattern| error.contains(pattern));
     match CAUSE_PATTERNS.iter().find(|(_, patterns)| contains_any(patterns)) {
         Some((cause, _)) => Some(*cause),
-        None => (!contains_any(&TRANSIENT_PATTERNS)).then_some(ExitCause::Other),
+        None if contains_any(&TRANSIENT_PATTERNS) => None,
+        None => Some(ExitCause::Other),
     }
 }
 
@@ -151,7 +157,7 @@ fn parse_connection_failure(message: &str) -> Option<(ExitCause, String)> {
     }
     let (_, rest) = message.split_once("createTransport failed to connect to ")?;
     let (peer, reason) = rest.split_once("desc = ").or_else(|| rest.split_once("Err"))?;
-    let reason = split_quoted(reason).map_or_else(|| reason.to_owned(), |(reason, _)| reason);
+    let reason = unquote(reason);
     // A connection that the API server cancelled or closed itself says nothing about the other side.
     if reason.contains("cancel") || reason.contains("use of closed network connection") {
         return None;

@@ -44,7 +44,10 @@ pub(super) fn is_relevant(line: &str) -> bool {
 /// Parses the time and error of a static pod controller's failure. Talos writes to the kernel log as `user`.
 fn parse_static_pod_failure(line: &str) -> Option<(i64, &str)> {
     let (head, fields) = line.split_once("]: [talos] controller failed ")?;
-    let (_, time) = head.split_once('[').filter(|_| STATIC_POD_CONTROLLERS.iter().any(|name| fields.contains(name)))?;
+    if !STATIC_POD_CONTROLLERS.iter().any(|name| fields.contains(name)) {
+        return None;
+    }
+    let (_, time) = head.split_once('[')?;
     let error = fields.split_once("\"error\": \"").map_or(fields, |(_, error)| error);
     Some((parse_rfc3339_ms(time)?, error.trim_end().trim_end_matches(['"', '}'])))
 }

@@ -36,15 +36,18 @@ pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
     for line in text.lines().filter(|line| line.len() <= MAX_LINE_BYTES) {
         let Some(line) = KubeletLogLine::parse(line.trim(), now_unix_ms) else { continue };
         if line.is_kubelet_start {
-            (backoff, pod_error) = (None, None);
+            backoff = None;
+            pod_error = None;
         }
         match line.pod_event {
             Some(PodLogEvent::CannotRun(kind, message)) => {
                 // The kubelet logs an error once in full, and then abbreviated.
-                let previous = pod_error
-                    .take()
-                    .filter(|(previous, _)| previous.kind == kind && previous.message.len() > message.len());
-                let message = previous.map_or(message, |(previous, _)| previous.message);
+                let message = match pod_error.take() {
+                    Some((previous, _)) if previous.kind == kind && previous.message.len() > message.len() => {
+                        previous.message
+                    }
+                    _ => message,
+                };
                 pod_error = Some((PodStartFailure { kind, message, age: Duration::ZERO }, line.at_ms));
             }
             Some(PodLogEvent::OtherError) => pod_error = None,
@@ -58,19 +61,20 @@ pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
     }
     // If the node's clock is ahead, every probe would start a new back-off. Ignore lines too far in the future.
     let is_plausible = |at_ms: i64| at_ms <= now_unix_ms.saturating_add(MAX_CLOCK_SKEW_MS);
-    let backoff = backoff.filter(|backoff| is_plausible(backoff.last_ms));
     let ago = |at_ms: i64| age_at(at_ms, now_unix_ms);
-    KubeletLog {
-        back_off: backoff.map(|backoff| CrashLoopBackOff {
-            length: backoff.length,
-            first_logged_ago: ago(backoff.first_ms),
-            last_logged_ago: ago(backoff.last_ms),
+    let back_off = match backoff {
+        Some(span) if is_plausible(span.last_ms) => Some(CrashLoopBackOff {
+            length: span.length,
+            first_logged_ago: ago(span.first_ms),
+            last_logged_ago: ago(span.last_ms),
         }),
-        pod_failure: pod_error
-            .filter(|(_, at_ms)| is_plausible(*at_ms))
-            .map(|(pod_error, at_ms)| PodStartFailure { age: ago(at_ms), ..pod_error }),
-        last_exit: None,
-    }
+        _ => None,
+    };
+    let pod_failure = match pod_error {
+        Some((failure, at_ms)) if is_plausible(at_ms) => Some(PodStartFailure { age: ago(at_ms), ..failure }),
+        _ => None,
+    };
+    KubeletLog { back_off, pod_failure, last_exit: None }
 }
 
 /// The time span of the lines about one back-off.
@@ -101,7 +105,8 @@ impl KubeletLogLine {
             // `ts` is in milliseconds since 1970.
             let ts = line.get("ts")?.as_f64()?;
             let text = |key: &str| line.get(key).and_then(Value::as_str).unwrap_or_default();
-            let (msg, pod_event) = (text("msg"), pod_errors::parse_json_line(text("msg"), &line));
+            let msg = text("msg");
+            let pod_event = pod_errors::parse_json_line(msg, &line);
             #[expect(
                 clippy::cast_possible_truncation,
                 reason = "a cast from a float saturates, and any time is as good"
@@ -161,7 +166,8 @@ fn parse_go_duration(text: &str) -> Option<Duration> {
         seconds += number.parse::<f64>().ok()? * scale;
         rest = after;
     }
-    Duration::try_from_secs_f64(seconds).ok().filter(|length| *length <= MAX_BACKOFF)
+    let length = Duration::try_from_secs_f64(seconds).ok()?;
+    if length <= MAX_BACKOFF { Some(length) } else { None }
 }
 
 /// The time in klog's header, `E1123 01:02:03.123456`, in UTC as milliseconds since 1970. The header has no year, so

@@ -20,5 +20,8 @@ pub(super) fn age_at(at_ms: i64, now_unix_ms: i64) -> Duration {
 pub(super) fn parse_kernel_line(line: &str) -> Option<(i64, &str)> {
     let (head, message) = line.split_once("]: ")?;
     let (facility, time) = head.split_once('[')?;
-    facility.starts_with("kern").then_some((parse_rfc3339_ms(time)?, message))
+    if !facility.starts_with("kern") {
+        return None;
+    }
+    Some((parse_rfc3339_ms(time)?, message))
 }

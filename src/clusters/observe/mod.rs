@@ -1,6 +1,6 @@
 //! Cluster probes. No other part of defib observes the clusters.
 //!
-//! An [`ClusterObserver`] has a client for every configured probe, and runs at most one probe per target and kind at a
+//! A [`ClusterObserver`] has a client for every configured probe, and runs at most one probe per target and kind at a
 //! time. [`scheduler`] runs all probes on a schedule, and runs those that the engine requests immediately. A probe
 //! produces an [`Observation`] by its deadline. It never panics and never delays another probe. The engine interprets
 //! the observations.
@@ -125,7 +125,7 @@ impl ClusterObserver {
 
     /// Like [`Self::new`], but uses shared clients.
     pub fn with_clients(clients: Arc<FleetClients>, canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
-        let mut probes = BTreeMap::new();
+        let mut probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot> = BTreeMap::new();
         let mut add = |target, kind, path, client| {
             let probe = ProbeSlot { path, client, startup: Mutex::default(), timeout: std::sync::Mutex::default() };
             probes.insert((target, kind), probe);
@@ -151,19 +151,21 @@ impl ClusterObserver {
             }
         }
         let (changes_tx, changes) = mpsc::channel(MAX_PENDING_CHANGES);
-        let watch = |((target, kind), probe): (&(ProbeTarget, ProbeKind), &ProbeSlot)| match (kind, &probe.client) {
-            (ProbeKind::TalosStage, ProbeClient::Talos(client)) => Some((
-                target.clone(),
-                TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone()),
-            )),
-            _ => None,
-        };
-        let watches = probes.iter().filter_map(watch).collect();
-        let workers = |((target, _), probe): (&(ProbeTarget, ProbeKind), &ProbeSlot)| match &probe.client {
-            ProbeClient::Workers(workers) => Some((target.cluster()?.clone(), Arc::clone(workers))),
-            _ => None,
-        };
-        let workers = probes.iter().filter_map(workers).collect();
+        let mut watches = BTreeMap::new();
+        let mut workers = BTreeMap::new();
+        for ((target, kind), probe) in &probes {
+            if let ProbeClient::Talos(client) = &probe.client
+                && *kind == ProbeKind::TalosStage
+            {
+                let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone());
+                watches.insert(target.clone(), watch);
+            }
+            if let ProbeClient::Workers(workers_probe) = &probe.client
+                && let Some(cluster) = target.cluster()
+            {
+                workers.insert(cluster.clone(), Arc::clone(workers_probe));
+            }
+        }
         ClusterObserver { probes, watches, workers, changes: Mutex::new(changes), clients, clock }
     }
 
@@ -196,7 +198,7 @@ impl ClusterObserver {
         self.run_probe(target, kind, true).await
     }
 
-    /// Runs a scheduled probe. No caller waits for the result, so a hypervisor's recent VM list or a [cached](watched)
+    /// Runs a scheduled probe. No caller waits for the result, so a hypervisor's recent VM list or a cached
     /// Talos response is enough.
     pub async fn probe_scheduled(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
         let watch = self.watches.get(target);
@@ -204,17 +206,22 @@ impl ClusterObserver {
             Some(cached) => cached,
             None => self.run_probe(target, kind, false).await,
         };
-        if let (Some(watch), ProbeKind::TalosStage) = (watch, kind) {
+        if let Some(watch) = watch
+            && kind == ProbeKind::TalosStage
+        {
             watch.ensure_watches();
         }
         observation
     }
 
     async fn run_probe(&self, target: &ProbeTarget, kind: ProbeKind, bypass_cache: bool) -> Observation {
-        let make_observation = |path, sent, outcome| {
-            let target = target.clone();
-            let at = self.clock.tick();
-            Observation { target, path, kind, sent_at: sent, finished_at: at, outcome }
+        let make_observation = |path, sent_at, outcome| Observation {
+            target: target.clone(),
+            path,
+            kind,
+            sent_at,
+            finished_at: self.clock.tick(),
+            outcome,
         };
         let Some(probe) = self.probes.get(&(target.clone(), kind)) else {
             let cause = UnknownCause::LocalError(format!("no source is configured for {} of {target}", kind.name()));
@@ -360,8 +367,8 @@ impl ProbeClient {
             ProbeClient::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, bypass_cache, deadline).await,
             ProbeClient::Workers(workers) => workers.poll(deadline).await,
             ProbeClient::ClusterApi(client, node, address) => {
-                let marks = client.machine_status((node, *address), bypass_cache, deadline).await;
-                marks.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+                let status = client.machine_status((node, *address), bypass_cache, deadline).await;
+                status.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
             }
             ProbeClient::Workloads(client) => client
                 .new_workloads(deadline)

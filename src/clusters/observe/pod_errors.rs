@@ -67,7 +67,10 @@ pub(super) fn parse_text_line(text: &str) -> Option<PodLogEvent> {
         }
     }
     let (namespace, name) = pod.split_once('/')?;
-    is_apiserver(namespace, name).then(|| classify_message(&message, &details.join(": ")))
+    if !is_apiserver(namespace, name) {
+        return None;
+    }
+    Some(classify_message(&message, &details.join(": ")))
 }
 
 /// Parses a JSON line, in which the pod's namespace and name are separate fields.
@@ -77,9 +80,12 @@ pub(super) fn parse_json_line(message: &str, line: &Value) -> Option<PodLogEvent
     if !is_relevant_message(message) || !is_apiserver(pod_field("namespace")?, pod_field("name")?) {
         return None;
     }
-    let details = ["err", "reason", "message"].iter().filter_map(|key| line.get(key).and_then(text));
-    let condition = line.get("nodeCondition").map(|value| format!("node condition {value}"));
-    Some(classify_message(message, &details.chain(condition).collect::<Vec<_>>().join(": ")))
+    let mut details: Vec<String> =
+        ["err", "reason", "message"].iter().filter_map(|key| line.get(key).and_then(text)).collect();
+    if let Some(value) = line.get("nodeCondition") {
+        details.push(format!("node condition {value}"));
+    }
+    Some(classify_message(message, &details.join(": ")))
 }
 
 /// `Error syncing pod UID ("NAME_NAMESPACE(UID)"), skipping: ERROR` and `Predicate failed on Pod: NAME_NAMESPACE(UID),
@@ -93,10 +99,16 @@ fn parse_unstructured_line(text: &str) -> Option<PodLogEvent> {
         text.strip_prefix("Error syncing pod ").and_then(|text| text.split_once("), skipping: "))
     {
         let (_, pod) = pod.split_once("(\"")?;
-        return is_apiserver_pod(pod).then(|| classify_message(SYNC_ERROR_MESSAGE, error));
+        if !is_apiserver_pod(pod) {
+            return None;
+        }
+        return Some(classify_message(SYNC_ERROR_MESSAGE, error));
     }
     let (pod, reason) = text.strip_prefix("Predicate failed on Pod: ")?.split_once(", for reason: ")?;
-    is_apiserver_pod(pod).then(|| PodLogEvent::CannotRun(PodStartProblem::Admission, sanitize_detail(reason)))
+    if !is_apiserver_pod(pod) {
+        return None;
+    }
+    Some(PodLogEvent::CannotRun(PodStartProblem::Admission, sanitize_detail(reason)))
 }
 
 fn is_relevant_message(message: &str) -> bool {
@@ -117,22 +129,30 @@ fn classify_message(message: &str, details: &str) -> PodLogEvent {
     if message != SYNC_ERROR_MESSAGE {
         return PodLogEvent::CannotRun(PodStartProblem::Admission, sanitize_detail(details));
     }
-    // `failed to "ACTION" for "TARGET" with REASON: "WORDS"`. One error may be about several containers.
-    let parse_failure = |rest: &str| {
-        let (_, rest) = rest.split_once("\" for \"")?;
-        let (target, rest) = rest.split_once("\" with ")?;
-        let (reason, error_text) = rest.split_once(": ")?;
-        let targets_apiserver =
-            target == APISERVER || target.split_once('_').is_some_and(|(pod, _)| pod.starts_with(APISERVER));
-        let (kind, _) = REASONS.iter().find(|(_, reasons)| targets_apiserver && reasons.contains(&reason))?;
-        Some(PodLogEvent::CannotRun(
-            *kind,
-            sanitize_detail(
-                &split_quoted(error_text).map_or_else(|| error_text.to_owned(), |(error_text, _)| error_text),
-            ),
-        ))
-    };
-    details.split("failed to \"").skip(1).find_map(parse_failure).unwrap_or(PodLogEvent::OtherError)
+    // One error may be about several containers.
+    details.split("failed to \"").skip(1).find_map(parse_sync_failure).unwrap_or(PodLogEvent::OtherError)
+}
+
+/// Parses what follows the first quote in `failed to "ACTION" for "TARGET" with REASON: "MESSAGE"`.
+fn parse_sync_failure(text: &str) -> Option<PodLogEvent> {
+    let (_, rest) = text.split_once("\" for \"")?;
+    let (target, rest) = rest.split_once("\" with ")?;
+    let (reason, error_text) = rest.split_once(": ")?;
+    let targets_apiserver =
+        target == APISERVER || target.split_once('_').is_some_and(|(pod, _)| pod.starts_with(APISERVER));
+    if !targets_apiserver {
+        return None;
+    }
+    let (kind, _) = REASONS.iter().find(|(_, reasons)| reasons.contains(&reason))?;
+    Some(PodLogEvent::CannotRun(*kind, sanitize_detail(&unquote(error_text))))
+}
+
+/// Returns the leading Go-quoted string without its quotes, or the whole text if it starts with none.
+pub(super) fn unquote(text: &str) -> String {
+    match split_quoted(text) {
+        Some((unquoted, _)) => unquoted,
+        None => text.to_owned(),
+    }
 }
 
 /// Parses a leading Go-quoted string. Returns the unquoted string and the remaining text.

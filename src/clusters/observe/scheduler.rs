@@ -2,10 +2,10 @@
 //!
 //! Every probe is a separate task, so an unresponsive target delays no other. At most one probe per target and kind is
 //! in flight. A request for an in-flight probe is remembered, and the probe runs again when it finishes. The numbers of
-//! tasks and of pending requests are therefore bounded by the number of probes. A full `out` channel delays only the
+//! tasks and of pending requests are therefore bounded by the number of probes. A full `events` channel delays only the
 //! probe that is sending.
 //!
-//! A cached connection that closes unexpectedly is reported as a suspicion. A target that responds with 429 gets a
+//! A cached connection that closes unexpectedly is reported to the engine. A target that responds with 429 gets a
 //! backoff. When a watch reports a change, the probe is run early, unless its previous run also sent a request.
 //!
 //! The kubelet log is expensive, so it is scheduled only while the node's API server container is known not to run,
@@ -34,8 +34,8 @@ pub async fn run(
     probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,
 ) {
-    let mut pulse = JoinSet::new();
-    pulse.spawn(awake_time::run_heartbeat());
+    let mut heartbeat = JoinSet::new();
+    heartbeat.spawn(awake_time::run_heartbeat());
     run_shared(observer, probe_requests, events, 0).await;
 }
 
@@ -51,7 +51,7 @@ pub async fn run_shared(
     let mut scheduler = ProbeScheduler::new(&observer, ahead);
     let mut in_flight: JoinSet<FinishedProbe> = JoinSet::new();
     let mut tasks: HashMap<tokio::task::Id, usize> = HashMap::new();
-    let Some(mut suspicions) = observer.clients.take_disconnects() else {
+    let Some(mut disconnects) = observer.clients.take_disconnects() else {
         tracing::error!("two cannot observe through one observer");
         return;
     };
@@ -65,21 +65,16 @@ pub async fn run_shared(
         if to_start.is_empty() {
             let next = scheduler.schedule.next_due();
             let wake = next.map(|due| Instant::from_std(clock.to_instant(due)));
-            let due = async {
-                match wake {
-                    Some(wake) => tokio::time::sleep_until(wake).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let due = sleep_until_or_forever(wake);
             tokio::select! {
                 () = events.closed() => return,
                 request = probe_requests.recv() => match request {
                     Some(request) => to_start.extend(scheduler.try_start_requested(&request)),
                     None => return,
                 },
-                Some((target, kind)) = suspicions.recv() => {
-                    let suspected = EngineEvent::ConnectionLost { target: target.clone(), kind };
-                    if let Err(mpsc::error::TrySendError::Full(_)) = events.try_send(suspected) {
+                Some((target, kind)) = disconnects.recv() => {
+                    let event = EngineEvent::ConnectionLost { target: target.clone(), kind };
+                    if let Err(mpsc::error::TrySendError::Full(_)) = events.try_send(event) {
                         to_start.extend(scheduler.try_start_requested(&(target, kind)));
                     }
                 }
@@ -88,9 +83,9 @@ pub async fn run_shared(
                     Ok((task, finished)) => {
                         tasks.remove(&task);
                         let (target, kind) = &scheduler.probes[finished.index];
-                        let (index, backoff) = (finished.index, observer.backoff(target, *kind));
+                        let backoff = observer.backoff(target, *kind);
                         if !backoff.is_zero() {
-                            scheduler.schedule.postpone(index, clock.tick() + backoff);
+                            scheduler.schedule.postpone(finished.index, clock.tick() + backoff);
                         }
                         to_start.extend(scheduler.on_finished(finished, clock.tick()));
                     }
@@ -105,15 +100,17 @@ pub async fn run_shared(
             }
         }
         for index in to_start {
-            let task = run_probe_task(
-                Arc::clone(&observer),
-                events.clone(),
-                index,
-                scheduler.probes[index].clone(),
-                is_scheduled,
-            );
+            let probe = scheduler.probes[index].clone();
+            let task = run_probe_task(Arc::clone(&observer), events.clone(), index, probe, is_scheduled);
             tasks.insert(in_flight.spawn(task).id(), index);
         }
+    }
+}
+
+async fn sleep_until_or_forever(wake: Option<Instant>) {
+    match wake {
+        Some(wake) => tokio::time::sleep_until(wake).await,
+        None => std::future::pending().await,
     }
 }
 
@@ -125,10 +122,8 @@ async fn run_probe_task(
     (target, kind): (ProbeTarget, ProbeKind),
     is_scheduled: bool,
 ) -> FinishedProbe {
-    let observation = match is_scheduled {
-        true => observer.probe_scheduled(&target, kind).await,
-        false => observer.probe(&target, kind).await,
-    };
+    let observation =
+        if is_scheduled { observer.probe_scheduled(&target, kind).await } else { observer.probe(&target, kind).await };
     let finished = FinishedProbe {
         index,
         apiserver_running: is_apiserver_running(&observation),
@@ -188,9 +183,11 @@ impl ProbeScheduler {
     /// Marks a due probe as in flight. Returns `false` if it is already in flight or paused.
     fn try_start_due(&mut self, index: usize) -> bool {
         let state = &mut self.states[index];
-        let starts = !state.in_flight && !state.paused;
-        state.in_flight |= starts;
-        starts
+        if state.in_flight || state.paused {
+            return false;
+        }
+        state.in_flight = true;
+        true
     }
 
     /// Returns the probe to start for a request, or `None` if it is in flight, in which case it runs again afterwards.
@@ -201,9 +198,11 @@ impl ProbeScheduler {
         };
         let state = &mut self.states[index];
         state.rerun_requested = state.in_flight;
-        let starts = !state.in_flight;
+        if state.in_flight {
+            return None;
+        }
         state.in_flight = true;
-        starts.then_some(index)
+        Some(index)
     }
 
     /// Handles a watch notification that this probe's result may have changed.
@@ -230,7 +229,7 @@ impl ProbeScheduler {
         let state = &mut self.states[finished.index];
         state.cached = finished.cached;
         state.in_flight = std::mem::take(&mut state.rerun_requested);
-        state.in_flight.then_some(finished.index)
+        if state.in_flight { Some(finished.index) } else { None }
     }
 }
 

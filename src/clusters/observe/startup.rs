@@ -23,8 +23,10 @@ pub(super) struct StartupTracker {
 impl StartupTracker {
     /// Reinterprets an outcome in the light of the earlier ones.
     pub(super) fn interpret(&mut self, kind: ProbeKind, outcome: ProbeOutcome, now: MonotonicTime) -> ProbeOutcome {
+        if !matches!(kind, ProbeKind::Apiserver | ProbeKind::Vip) {
+            return outcome;
+        }
         match &outcome {
-            _ if !matches!(kind, ProbeKind::Apiserver | ProbeKind::Vip) => {}
             ProbeOutcome::Unhealthy(_) => self.failed_at = Some(now),
             ProbeOutcome::Healthy(_) => *self = StartupTracker::default(),
             ProbeOutcome::Unknown(UnknownCause::Unauthorized(message)) => {
@@ -41,12 +43,10 @@ impl StartupTracker {
 }
 
 fn not_ready(kind: ProbeKind) -> ProbeData {
-    let failing = vec!["it starts, and has not read its roles yet".to_owned()];
+    let failing_checks = vec!["it starts, and has not read its roles yet".to_owned()];
     match kind {
         ProbeKind::Vip => ProbeData::Vip(VipStatus::default()),
-        _ => {
-            ProbeData::Apiserver(ApiserverStatus { live: true, failing_checks: failing, ..ApiserverStatus::default() })
-        }
+        _ => ProbeData::Apiserver(ApiserverStatus { live: true, failing_checks, ..ApiserverStatus::default() }),
     }
 }
 

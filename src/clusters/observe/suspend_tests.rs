@@ -82,7 +82,7 @@ fn start_server(ca: &TestCa) -> u16 {
 }
 
 /// The named test runs in a child process, because the whole process is stopped and all its timers share one clock.
-const CHILD_TEST_NAME: &str = "observe::standstill::the_observer_that_is_stopped";
+const CHILD_TEST_NAME: &str = "observe::suspend_tests::child_observes_until_stdin_closes";
 
 /// The number of tasks that are always ready and take 1 ms each time. Every other task waits for all of them.
 const BUSY_TASKS: usize = 700;
@@ -101,7 +101,10 @@ fn spawn_observer(ca: &TestCa, dir: &std::path::Path, busy: usize) -> Child {
 fn assert_child_succeeded(mut observer: Child) {
     drop(observer.stdin.take());
     let output = observer.wait_with_output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}");
+    // The child also succeeds if the name matches no test.
+    assert!(stdout.contains("test result: ok. 1 passed;"), "{CHILD_TEST_NAME} did not run: {stdout}");
 }
 
 /// Set STANDSTILLS=200 to run 200 pauses.
@@ -137,7 +140,7 @@ fn is_success(outcome: &ProbeOutcome) -> bool {
 /// Observes until stdin closes. Fails if any probe was unsuccessful.
 #[test]
 #[ignore = "the tests above run it, and stop it"]
-fn the_observer_that_is_stopped() {
+fn child_observes_until_stdin_closes() {
     let port = std::env::var("PORT").unwrap().parse().unwrap();
     let address = SocketAddr::from((LOOPBACK, port));
     let file = |name| std::path::Path::new(&std::env::var("FOLDER").unwrap()).join(name);

@@ -134,9 +134,9 @@ impl TalosWatchCache {
                 }
                 None => Some(RESTART_DELAY_RANGE.0),
             };
-            if let Some(watch) = restart_delay
-                .filter(|_| is_running)
-                .and_then(|restart_delay| self.start_watch(source, kinds, restart_delay))
+            if is_running
+                && let Some(restart_delay) = restart_delay
+                && let Some(watch) = self.start_watch(source, kinds, restart_delay)
             {
                 state.watches.insert(source, watch);
             }
@@ -185,13 +185,13 @@ impl WatchCacheState {
         let unresponsive = now.since(self.last_response_at) > heartbeat.interval() + heartbeat.deadline();
         let faulty = now < self.faulty_until && matches!(kind, ProbeKind::TalosServices | ProbeKind::TalosContainers);
         let is_quiet = |source: &WatchSource| {
-            let watch = self.watches.get(source).filter(|watch| watch.is_open());
-            watch
-                .and_then(|watch| *locked(&watch.quiet_since))
-                .is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent)
+            let Some(watch) = self.watches.get(source) else { return false };
+            let quiet_since = *locked(&watch.quiet_since);
+            watch.is_open() && quiet_since.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent)
         };
         let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| is_quiet(source));
-        (unchanged && !unresponsive && !faulty && now.since(*sent) < kind.watch_validity()?).then_some(response)
+        let is_recent = now.since(*sent) < kind.watch_validity()?;
+        if unchanged && is_recent && !unresponsive && !faulty { Some(response) } else { None }
     }
 
     /// Records an observation. Returns `true` if Talos stopped responding and the cache was cleared.

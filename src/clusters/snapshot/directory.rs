@@ -131,7 +131,7 @@ fn parse_timestamp(timestamp: &str) -> Option<UnixMs> {
         .ok()
         .and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok())?;
     let at = UnixMs(at);
-    (snapshot_file_name("", at) == format!("-{timestamp}.db")).then_some(at)
+    if snapshot_file_name("", at) == format!("-{timestamp}.db") { Some(at) } else { None }
 }
 
 impl AsRef<Path> for SnapshotDirectory {

@@ -27,24 +27,27 @@ impl ProxmoxDriver {
     pub(super) async fn background_tasks(&self, host: &str, deadline: AwakeInstant) -> (Vec<HostTask>, Option<String>) {
         let (replicating, pool) =
             tokio::join!(self.client.replicating_guests(host, deadline), self.cached_scanning_pool(host, deadline));
-        let replication = |guest| HostTask { kind: HostTask::REPLICATION.to_owned(), guest: Some(guest) };
-        let scan = pool.is_some().then(|| HostTask { kind: HostTask::SCRUB.to_owned(), guest: None });
-        (replicating.unwrap_or_default().into_iter().map(replication).chain(scan).collect(), pool)
+        let mut tasks = Vec::new();
+        for guest in replicating.unwrap_or_default() {
+            tasks.push(HostTask { kind: HostTask::REPLICATION.to_owned(), guest: Some(guest) });
+        }
+        if pool.is_some() {
+            tasks.push(HostTask { kind: HostTask::SCRUB.to_owned(), guest: None });
+        }
+        (tasks, pool)
     }
 
     async fn cached_scanning_pool(&self, host: &str, deadline: AwakeInstant) -> Option<String> {
-        let cached_or_reserve = |scan: CachedZfsScan| {
-            let mut scans = self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner);
-            match scans.get(host).filter(|cached| AwakeInstant::now() < cached.valid_until) {
-                Some(cached) => Some(cached.pool.clone()),
-                // Insert before the request, so that several nodes on one host cause only one request.
-                None => scans.insert(host.to_owned(), scan).and(None),
-            }
-        };
-        if let Some(pool) =
-            cached_or_reserve(CachedZfsScan { valid_until: AwakeInstant::now() + SCAN_RETRY_DELAY, pool: None })
         {
-            return pool;
+            let mut scans = self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(cached) = scans.get(host)
+                && AwakeInstant::now() < cached.valid_until
+            {
+                return cached.pool.clone();
+            }
+            // Insert before the request, so that several nodes on one host cause only one request.
+            let placeholder = CachedZfsScan { valid_until: AwakeInstant::now() + SCAN_RETRY_DELAY, pool: None };
+            scans.insert(host.to_owned(), placeholder);
         }
         let pool = self.client.scanning_pool(host, deadline).await.ok()?;
         let scan = CachedZfsScan { valid_until: AwakeInstant::now() + SCAN_TTL, pool: pool.clone() };

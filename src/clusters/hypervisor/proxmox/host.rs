@@ -133,7 +133,9 @@ impl ProxmoxVmHandle {
         let driver = &self.driver;
         let hosts = || driver.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         let ttl = if bypass_cache { FRESH_HOST_TTL } else { DETAIL_TTL };
-        if let Some((_, detail)) = hosts().get(name).filter(|(fetched_at, _)| fetched_at.elapsed() < ttl) {
+        if let Some((fetched_at, detail)) = hosts().get(name)
+            && fetched_at.elapsed() < ttl
+        {
             return Ok(detail.clone());
         }
         let client = &driver.client;
@@ -181,7 +183,9 @@ impl ProxmoxDriver {
         let mut pressure = BTreeMap::new();
         for (_, guest) in busiest_guests(round, host).iter().filter(|(_, guest)| guest.kind == ProxmoxGuestKind::Vm) {
             let Ok(status) = self.client.vm(VmRef { host, id: guest.id }, deadline).await else { break };
-            pressure.extend(status.and_then(|vm| vm.pressure_cpu_percent).map(|percent| (guest.id, percent)));
+            if let Some(percent) = status.and_then(|vm| vm.pressure_cpu_percent) {
+                pressure.insert(guest.id, percent);
+            }
         }
         pressure
     }
@@ -245,20 +249,18 @@ fn build_host_facts(
 ) -> HypervisorHost {
     let host = round.host(name).map(|host| round.without_stale_metrics(host));
     let metrics = host.as_ref();
-    let allocated = |amount: fn(&api::ProxmoxGuest) -> Option<u64>| {
-        let sum: Option<u64> = round.running_guests(name).map(amount).sum();
-        sum.filter(|_| detail.permissions.as_ref().is_some_and(|(watch, _)| watch.has_privilege("VM.Audit", "/vms")))
+    let sees_all_guests = detail.permissions.as_ref().is_some_and(|(watch, _)| watch.has_privilege("VM.Audit", "/vms"));
+    let allocated = |amount: fn(&api::ProxmoxGuest) -> Option<u64>| -> Option<u64> {
+        if sees_all_guests { round.running_guests(name).map(amount).sum() } else { None }
     };
     let has_defib = |vm: u64| matches!(&detail.defib_location, Some(DefibLocation::Vm { id, .. }) if *id == vm);
-    let to_guest_use = |(cpus_used, to_guest_use): (f64, &api::ProxmoxGuest)| GuestUsage {
-        id: to_guest_use.id,
-        name: to_guest_use.name.clone().unwrap_or_default(),
+    let to_guest_usage = |(cpus_used, guest): (f64, &api::ProxmoxGuest)| GuestUsage {
+        id: guest.id,
+        name: guest.name.clone().unwrap_or_default(),
         cpus_used,
-        pressure_cpu_percent: detail.cpu_pressure.get(&to_guest_use.id).copied(),
-        container: to_guest_use.kind == ProxmoxGuestKind::Container,
-        can_be_limited: to_guest_use.kind == ProxmoxGuestKind::Vm
-            && !nodes.contains_key(&to_guest_use.id)
-            && !has_defib(to_guest_use.id),
+        pressure_cpu_percent: detail.cpu_pressure.get(&guest.id).copied(),
+        container: guest.kind == ProxmoxGuestKind::Container,
+        can_be_limited: guest.kind == ProxmoxGuestKind::Vm && !nodes.contains_key(&guest.id) && !has_defib(guest.id),
     };
     HypervisorHost {
         name: name.to_owned(),
@@ -270,7 +272,7 @@ fn build_host_facts(
         memory_allocated_bytes: allocated(|guest| guest.memory_bytes),
         swap_used_bytes: detail.status.swap_used_bytes,
         memory_shared_bytes: detail.status.memory_shared_bytes,
-        guests: busiest_guests(round, name).into_iter().map(to_guest_use).collect(),
+        guests: busiest_guests(round, name).into_iter().map(to_guest_usage).collect(),
         tasks: detail.tasks.clone(),
         recent_tasks: detail.recent_tasks.clone(),
         defib_location: detail.defib_location.clone(),
@@ -289,7 +291,7 @@ fn build_host_facts(
 /// Rounds a CPU count up. Proxmox reports an integer, except for containers with a limit.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a number of processors, rounded up")]
 fn round_up_cpus(cpus: f64) -> Option<u64> {
-    (0.0..1e6).contains(&cpus).then(|| cpus.ceil() as u64)
+    if (0.0..1e6).contains(&cpus) { Some(cpus.ceil() as u64) } else { None }
 }
 
 #[cfg(test)]

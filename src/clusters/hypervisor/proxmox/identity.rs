@@ -12,7 +12,7 @@ use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use tokio::task::JoinSet;
 
-use super::api::{ProxmoxGuest as Machine, ProxmoxGuestKind, ProxmoxVmConfig, VmRef, WATCH_ROLE};
+use super::api::{ProxmoxGuest, ProxmoxGuestKind, ProxmoxVmConfig, VmRef, WATCH_ROLE};
 use super::own_vm::LocalMachineIdentity;
 use super::round::ProxmoxRound;
 use super::{DETAIL_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_state_error};
@@ -58,17 +58,17 @@ impl ProxmoxDriver {
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut identities = timeout_at(deadline, self.identities.lock()).await.map_err(timed_out)?;
         let own_vm = self.own_vm.get_or_init(LocalMachineIdentity::detect);
-        let is_relevant = |guest: &&Machine| {
+        let is_relevant = |guest: &&ProxmoxGuest| {
             guest.kind == ProxmoxGuestKind::Vm && !guest.template || own_vm.may_be_own_container(guest)
         };
-        let guests: Vec<&Machine> = round.resources.guests.iter().filter(is_relevant).collect();
+        let guests: Vec<&ProxmoxGuest> = round.resources.guests.iter().filter(is_relevant).collect();
         identities.retain(|id, _| guests.iter().any(|guest| guest.id == *id));
         let mut stale: Vec<_> =
             identities.iter().filter(|(_, identity)| identity.read_at.elapsed() > CONFIG_REFRESH_AFTER).collect();
         stale.sort_by_key(|(_, identity)| std::cmp::Reverse(identity.read_at.elapsed()));
         let refresh_id = stale.first().map(|(id, _)| **id);
         // The VMs of an offline host are read when the host is back.
-        let is_online = |guest: &&Machine| round.host(&guest.host).is_none_or(|host| host.online);
+        let is_online = |guest: &&ProxmoxGuest| round.host(&guest.host).is_none_or(|host| host.online);
         for guest in guests.iter().copied().filter(is_online) {
             if identities.contains_key(&guest.id) && refresh_id != Some(guest.id) {
                 continue;
@@ -80,7 +80,9 @@ impl ProxmoxDriver {
                 ProxmoxGuestKind::Container => self.client.container_config(host, id, deadline).await,
             };
             match config {
-                Ok(Some(config)) => drop(identities.insert(id, VmIdentity::from_config(&config, own_vm))),
+                Ok(Some(config)) => {
+                    identities.insert(id, VmIdentity::from_config(&config, own_vm));
+                }
                 // The VM is migrating.
                 Ok(None) => {}
                 Err(_) if AwakeInstant::now() < deadline => {}
@@ -191,7 +193,9 @@ impl ProxmoxVmHandle {
     /// Returns the node's firmware UUID, falling back to the last known one.
     async fn node_uuid(&self, bypass_cache: bool, deadline: AwakeInstant) -> Option<String> {
         let cached = self.lock_cache().uuid.clone();
-        if let Some((_, uuid)) = cached.as_ref().filter(|(read_at, _)| !bypass_cache && read_at.elapsed() < DETAIL_TTL)
+        if !bypass_cache
+            && let Some((read_at, uuid)) = &cached
+            && read_at.elapsed() < DETAIL_TTL
         {
             return Some(uuid.clone());
         }

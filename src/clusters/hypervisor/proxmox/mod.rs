@@ -30,7 +30,7 @@ use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
 use defib_engine::observation::{HypervisorHost, UnknownCause, VirtualMachine, WorkerVm};
 use defib_engine::record::StepOutcome;
-use tokio::sync::Mutex as Turn;
+use tokio::sync::Mutex as AsyncMutex;
 
 use self::api::ProxmoxClient;
 use self::background::CachedZfsScan;
@@ -51,9 +51,9 @@ pub(super) struct ProxmoxDriver {
     name: String,
     client: ProxmoxClient,
     /// Locked during a round, so that all waiting callers get the same result.
-    last_round: Turn<Option<CachedRound>>,
+    last_round: AsyncMutex<Option<CachedRound>>,
     /// Locked while the VM configurations are read.
-    identities: Turn<VmIdentities>,
+    identities: AsyncMutex<VmIdentities>,
     /// The last detailed status of each host, by name.
     hosts: Mutex<BTreeMap<String, (AwakeInstant, HostDetail)>>,
     /// Whether ZFS is scrubbing or resilvering a pool, by host name.
@@ -67,8 +67,16 @@ pub(super) struct ProxmoxDriver {
 impl ProxmoxDriver {
     /// Creates the driver without sending a request.
     pub(super) fn new(name: String, client: ProxmoxClient) -> ProxmoxDriver {
-        let (last_round, identities, hosts, zfs_scans, node_vms, own_vm) = Default::default();
-        ProxmoxDriver { name, client, last_round, identities, hosts, zfs_scans, node_vms, own_vm }
+        ProxmoxDriver {
+            name,
+            client,
+            last_round: AsyncMutex::default(),
+            identities: AsyncMutex::default(),
+            hosts: Mutex::default(),
+            zfs_scans: Mutex::default(),
+            node_vms: Mutex::default(),
+            own_vm: OnceLock::new(),
+        }
     }
 
     fn lock_node_vms(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {

@@ -39,7 +39,10 @@ pub(super) async fn run(
         VmOperation::Reset => target.reset().await,
         VmOperation::Prioritise => target.prioritise().await,
     };
-    result.map_or_else(|outcome| outcome, StepOutcome::Done)
+    match result {
+        Ok(summary) => StepOutcome::Done(summary),
+        Err(outcome) => outcome,
+    }
 }
 
 /// The VM to operate on, and the time limits for commands to it.

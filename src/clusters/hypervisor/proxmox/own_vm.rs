@@ -66,7 +66,7 @@ pub(super) fn locate_defib(round: &ProxmoxRound, host: &str, identities: &VmIden
         });
     }
     let member = round.cluster.members.iter().find(|member| member.name == host)?;
-    is_own_address(member.address?).then_some(DefibLocation::Host)
+    if is_own_address(member.address?) { Some(DefibLocation::Host) } else { None }
 }
 
 /// Returns whether this machine has the address: only then does the kernel also use it as the source of a connection to

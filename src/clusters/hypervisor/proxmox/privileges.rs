@@ -25,12 +25,17 @@ pub(super) async fn find_missing(
     let config::HypervisorConfig { name, proxmox } = settings;
     let describe = |token: &str, missing: Vec<&str>, path: &str| {
         let missing = missing.join(" and ");
-        (!missing.is_empty()).then(|| {
-            format!("the token {token} for {name} lacks {missing} on {path}. `defib credentials proxmox` prints the commands that add it")
-        })
+        if missing.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "the token {token} for {name} lacks {missing} on {path}. `defib credentials proxmox` prints the commands that add it"
+        ))
     };
     let mut messages = Vec::from_iter(describe(&proxmox.read_token.id, watch.missing_privileges(WATCH_ROLE, "/"), "/"));
-    for (token, act) in proxmox.write_token.iter().zip(&act) {
+    if let Some(token) = &proxmox.write_token
+        && let Some(act) = &act
+    {
         match act {
             Ok(act) => {
                 let paths = vm_ids.iter().map(|id| format!("/vms/{id}"));

@@ -55,13 +55,15 @@ impl ProxmoxDriver {
         let mut last = timeout_at(deadline, self.last_round.lock()).await.map_err(timed_out)?;
         let ttl = if bypass_cache { FRESH_ROUND_TTL } else { ROUND_TTL };
         // A caller that waited during a failed round gets the same failure, because another attempt would fail as well.
-        let is_fresh = |last: &&CachedRound| match last.result {
+        let is_fresh = |last: &CachedRound| match last.result {
             Ok(_) => {
                 !last.requested_at.saturating_duration_since(called_at).is_zero() || last.requested_at.elapsed() <= ttl
             }
             Err(_) => !last.finished_at.saturating_duration_since(called_at).is_zero(),
         };
-        if let Some(last) = last.as_ref().filter(is_fresh) {
+        if let Some(last) = last.as_ref()
+            && is_fresh(last)
+        {
             return last.result.clone();
         }
         let previous = last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|round| round.uptimes.clone());
@@ -92,8 +94,10 @@ impl ProxmoxRound {
         let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));
         let uptime_entry = |(key, uptime): (String, Option<Duration>)| {
             let uptime = uptime?;
-            let same = previous.get(&key).filter(|(reported, _)| *reported == uptime);
-            let since = same.map_or(requested_at, |(_, since)| *since);
+            let since = match previous.get(&key) {
+                Some((reported, since)) if *reported == uptime => *since,
+                _ => requested_at,
+            };
             Some((key, (uptime, since)))
         };
         let uptimes = hosts.chain(guests).filter_map(uptime_entry).collect();
@@ -141,7 +145,7 @@ impl ProxmoxRound {
 
     /// Returns a guest's CPU utilization, from 0 to 1, or `None` if it is stale.
     pub(super) fn guest_cpu(&self, guest: &ProxmoxGuest) -> Option<f64> {
-        guest.cpu.filter(|_| !self.is_guest_stale(guest))
+        if self.is_guest_stale(guest) { None } else { guest.cpu }
     }
 
     /// Returns whether this host may have too little CPU time for its guests.

@@ -32,10 +32,9 @@ pub(super) fn stopped_by(
     let is_power_task = |task: &&ProxmoxTask| {
         ["qmstart", "qmstop", "qmshutdown", "qmsuspend", "qmrollback"].contains(&task.upid.kind.as_str())
     };
-    let Some(last_stop) =
-        vm_tasks.iter().filter(is_power_task).find(took_effect).filter(|task| task.upid.kind != "qmstart")
-    else {
-        return VmStopInitiator::Guest;
+    let last_stop = match vm_tasks.iter().filter(is_power_task).find(took_effect) {
+        Some(task) if task.upid.kind != "qmstart" => task,
+        _ => return VmStopInitiator::Guest,
     };
     // If the host has not booted since, an operator stopped all guests on purpose.
     let booted_since = |stopped: &ProxmoxTask| {

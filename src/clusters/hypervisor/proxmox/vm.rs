@@ -40,22 +40,30 @@ impl ProxmoxVmHandle {
             return Ok(gone);
         }
         let id = self.resolve_vm_id(&round, bypass_cache, deadline).await?;
-        let vm = round.vm(id).and_then(|guest| self.state_from_round(&round, guest));
-        match vm.filter(|_| !bypass_cache) {
-            Some(vm) => Ok(vm),
-            None => self.detailed_state(&round, id, deadline).await,
+        if !bypass_cache
+            && let Some(guest) = round.vm(id)
+            && let Some(vm) = self.state_from_round(&round, guest)
+        {
+            return Ok(vm);
         }
+        self.detailed_state(&round, id, deadline).await
     }
 
     /// Returns the node's former VM if Proxmox no longer lists it, although the token may see every VM and no other VM
     /// is this node now.
     async fn unlisted_vm(&self, round: &ProxmoxRound, deadline: AwakeInstant) -> Option<VirtualMachine> {
-        let (_, last) = self.lock_cache().last_detail.clone().filter(|(_, last)| round.vm(last.id).is_none())?;
+        let (_, last) = self.lock_cache().last_detail.clone()?;
+        if round.vm(last.id).is_some() {
+            return None;
+        }
         let (watch, _) = self.driver.client.permissions(deadline).await.ok()?;
         let gone = watch.missing_privileges(api::WATCH_ROLE, "/").is_empty()
             && self.resolve_vm_id(round, false, deadline).await.is_err();
+        if !gone {
+            return None;
+        }
         let VirtualMachine { id, host, stopped_by, .. } = last;
-        gone.then(|| VirtualMachine { id, host, stopped_by, state: VmState::Unlisted, ..VirtualMachine::default() })
+        Some(VirtualMachine { id, host, stopped_by, state: VmState::Unlisted, ..VirtualMachine::default() })
     }
 
     /// Returns the state from the round, merged with the last detailed query, or `None` if a new detailed query is due.
@@ -76,7 +84,7 @@ impl ProxmoxVmHandle {
         let is_unchanged =
             fetched_at.elapsed() < DETAIL_TTL && guest.host == detail.host && vm.active_operations().next().is_none();
         let is_calm = !round.is_busy(&guest.host) && !round.is_guest_stale(guest);
-        (is_healthy && is_unchanged && is_calm).then_some(vm)
+        if is_healthy && is_unchanged && is_calm { Some(vm) } else { None }
     }
 
     async fn detailed_state(
@@ -99,7 +107,7 @@ impl ProxmoxVmHandle {
         };
         self.verify_uuid(id, &detail.config)?;
         let unverified = detail.config.uuid.is_some() && self.lock_cache().uuid.is_none();
-        let uuid = detail.config.uuid.clone().filter(|_| !unverified);
+        let uuid = if unverified { None } else { detail.config.uuid.clone() };
         self.driver.update_identity(id, &detail.config, deadline).await;
         let identities = self.driver.load_identities(round, deadline).await.unwrap_or_default();
         let mut machine =
@@ -155,9 +163,12 @@ impl ProxmoxVmHandle {
             client.tasks(host, Some(id), deadline),
             client.tasks(host, None, deadline),
         );
-        let to_detail =
-            |(status, config)| VmDetail { status, config, vm_tasks: vm_tasks.ok(), host_tasks: host_tasks.ok() };
-        Ok(status?.zip(config?).map(to_detail))
+        match (status?, config?) {
+            (Some(status), Some(config)) => {
+                Ok(Some(VmDetail { status, config, vm_tasks: vm_tasks.ok(), host_tasks: host_tasks.ok() }))
+            }
+            _ => Ok(None),
+        }
     }
 
     fn build_vm_facts(
@@ -179,18 +190,26 @@ impl ProxmoxVmHandle {
         };
         let task = running_task(&vm_tasks, &|upid| !CONSOLE_TASKS.contains(&upid.kind.as_str()));
         let is_host_wide = |upid: &Upid| upid.guest.is_none() && HOST_WIDE_TASKS.contains(&upid.kind.as_str());
+        let stop_initiator = match &vm_tasks {
+            Some(vm_tasks) if state.is_off() => {
+                Some(stopped_by(vm_tasks, host_tasks.as_deref().unwrap_or_default(), status.ha_state.as_deref()))
+            }
+            _ => None,
+        };
+        let memory_reclaimed_bytes = match (status.memory_bytes, status.balloon_actual_bytes) {
+            (Some(total), Some(left)) => Some(total.saturating_sub(left)),
+            _ => None,
+        };
         VirtualMachine {
             id,
             host: host.to_owned(),
             qmp_responds: status.qemu_responds,
-            stopped_by: vm_tasks.as_ref().filter(|_| state.is_off()).map(|vm_tasks| {
-                stopped_by(vm_tasks, host_tasks.as_deref().unwrap_or_default(), status.ha_state.as_deref())
-            }),
+            stopped_by: stop_initiator,
             state,
             starts_with_host: config.starts_with_host,
             lock: status.lock.or(config.lock),
             task: task.or_else(|| running_task(&host_tasks, &is_host_wide)),
-            ha_state: status.ha_state.filter(|_| status.ha_managed),
+            ha_state: if status.ha_managed { status.ha_state } else { None },
             cpu_units: config.cpu_units.or(default_units),
             cpu_units_default: default_units,
             neighbour_cpu_units: default_units
@@ -199,10 +218,7 @@ impl ProxmoxVmHandle {
             cpu_percent: status.cpu.map(|cpu| cpu * 100.0),
             pressure_cpu_percent: status.pressure_cpu_percent,
             memory_bytes: status.memory_bytes,
-            memory_reclaimed_bytes: status
-                .memory_bytes
-                .zip(status.balloon_actual_bytes)
-                .map(|(total, left)| total.saturating_sub(left)),
+            memory_reclaimed_bytes,
             balloon_min_bytes: config.balloon_min_bytes,
             unverified: false,
             uuid: None,

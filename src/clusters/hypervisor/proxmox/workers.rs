@@ -28,12 +28,12 @@ impl ProxmoxDriver {
             let (watch, _) = self.client.permissions(deadline).await.ok()?;
             let (vm_tasks, host_tasks) =
                 tokio::join!(self.client.tasks(host, Some(id), deadline), self.client.tasks(host, None, deadline));
-            let tasks = vm_tasks
-                .ok()
-                .zip(host_tasks.ok())
-                .filter(|_| watch.has_privilege("Sys.Audit", &format!("/nodes/{host}")));
-            vm.stopped_by =
-                tasks.map(|(vm_tasks, host_tasks)| stopped_by(&vm_tasks, &host_tasks, guest.ha_state.as_deref()));
+            if let Ok(vm_tasks) = vm_tasks
+                && let Ok(host_tasks) = host_tasks
+                && watch.has_privilege("Sys.Audit", &format!("/nodes/{host}"))
+            {
+                vm.stopped_by = Some(stopped_by(&vm_tasks, &host_tasks, guest.ha_state.as_deref()));
+            }
         } else if bypass_cache && round.is_busy(host) {
             let status = self.client.vm(VmRef { host, id }, deadline).await.ok().flatten();
             vm.pressure_cpu_percent = status.and_then(|status| status.pressure_cpu_percent);
@@ -49,7 +49,7 @@ impl ProxmoxDriver {
         uuid: Option<&str>,
         deadline: AwakeInstant,
     ) -> Option<&'a api::ProxmoxGuest> {
-        let single = |mut found: Vec<&'a api::ProxmoxGuest>| found.pop().filter(|_| found.is_empty());
+        let single = |mut found: Vec<&'a api::ProxmoxGuest>| if found.len() == 1 { found.pop() } else { None };
         let identities = self.load_identities(round, deadline).await.unwrap_or_default();
         let has_uuid = |guest: &&api::ProxmoxGuest| {
             uuid.is_some() && identities.get(&guest.id).and_then(|identity| identity.uuid.as_deref()) == uuid

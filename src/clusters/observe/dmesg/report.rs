@@ -74,7 +74,9 @@ impl OomReportParser {
             if pid.trim() == "pid" {
                 let column = |name: &str| name.chars().take(MAX_NAME_LEN).collect();
                 self.columns = rest.split_whitespace().take(MAX_COLUMNS).map(column).collect();
-                (self.at_ms, self.tasks, self.dropped_pages) = (time(), Vec::new(), 0);
+                self.at_ms = time();
+                self.tasks = Vec::new();
+                self.dropped_pages = 0;
             } else if let Some(task) = self.parse_task(pid, rest) {
                 self.add_task(task);
             }
@@ -122,9 +124,12 @@ impl OomReportParser {
 
     /// Returns the report for the kill with this message and time, or `None` if the kernel wrote none.
     pub(super) fn finish(self, kill: &str, at_ms: i64) -> Option<OomReport> {
-        self.at_ms.filter(|started_ms| started_ms.abs_diff(at_ms) <= MAX_REPORT_AGE_MS)?;
+        let started_ms = self.at_ms?;
+        if started_ms.abs_diff(at_ms) > MAX_REPORT_AGE_MS {
+            return None;
+        }
         let page = self.page_bytes(kill).unwrap_or(DEFAULT_PAGE_BYTES);
-        let (ran_out, limit_bytes) = match (kill.contains("cgroup out of memory"), self.is_pod_cgroup) {
+        let (scope, limit_bytes) = match (kill.contains("cgroup out of memory"), self.is_pod_cgroup) {
             (true, true) => (OomScope::Pod, self.cgroup_bytes),
             (true, false) => (OomScope::Cgroup, self.cgroup_bytes),
             (false, _) => {
@@ -140,7 +145,7 @@ impl OomReportParser {
         let used = self.tasks.iter().fold(self.dropped_pages, |sum, task| sum.saturating_add(task.unreclaimable));
         let victims = limit_bytes.map(|limit| self.next_victims(limit / page)).unwrap_or_default();
         Some(OomReport {
-            scope: ran_out,
+            scope,
             limit_bytes,
             used_bytes: used.saturating_mul(page),
             top_consumers: top_memory_users(self.tasks.iter().map(to_user)),
@@ -179,7 +184,8 @@ fn top_memory_users(users: impl Iterator<Item = MemoryConsumer>) -> Vec<MemoryCo
     let mut by_name: BTreeMap<String, MemoryConsumer> = BTreeMap::new();
     for user in users {
         let sum = by_name.entry(user.name.clone()).or_insert_with(|| MemoryConsumer { bytes: 0, ..user.clone() });
-        (sum.bytes, sum.score_adj) = (sum.bytes.saturating_add(user.bytes), sum.score_adj.max(user.score_adj));
+        sum.bytes = sum.bytes.saturating_add(user.bytes);
+        sum.score_adj = sum.score_adj.max(user.score_adj);
     }
     let mut users: Vec<MemoryConsumer> = by_name.into_values().collect();
     users.sort_by_key(|user| Reverse(user.bytes));

@@ -68,7 +68,8 @@ async fn check_health(client: &ApiServerClient, deadlines: ProbeDeadlines) -> Re
         response = &mut ready => {
             let mut facts = parse_readyz(response?, started)?;
             if !facts.ready {
-                facts.live = match client.get(LIVEZ_PATH, (AwakeInstant::now() + deadlines.first_response).min(until)).await {
+                let livez_by = (AwakeInstant::now() + deadlines.first_response).min(until);
+                facts.live = match client.get(LIVEZ_PATH, livez_by).await {
                     Ok(response) => parse_livez(response)?.live,
                     // The server answered a moment ago, so it is not dead. But nothing shows that it is healthy.
                     Err(ProbeError::Failed(ProbeFailure::Timeout(_))) => false,
@@ -127,9 +128,9 @@ async fn request_livez(
     parse_livez(client.get_with_connection(second_connection, LIVEZ_PATH, livez_by).await?)
 }
 
-/// Converts a `/readyz` response. Sets `parse_livez` only if the server is ready.
+/// Converts a `/readyz` response. Sets `live` only if the server is ready.
 fn parse_readyz(response: ApiServerResponse, started: AwakeInstant) -> Result<ApiserverStatus, ProbeError> {
-    let took = started.elapsed();
+    let latency = started.elapsed();
     let (ready, response) = health_status(response)?;
     let PresentedCertificate { sha256: certificate_sha256, not_after: certificate_not_after } = response.certificate;
     let failing = if ready { Vec::new() } else { failing_checks(&response.body) };
@@ -137,7 +138,7 @@ fn parse_readyz(response: ApiServerResponse, started: AwakeInstant) -> Result<Ap
         ready,
         live: ready,
         failing_checks: failing,
-        latency: took,
+        latency,
         certificate_sha256,
         certificate_not_after,
     })

@@ -96,7 +96,10 @@ fn record_sample(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
         "etcd_network_peer_received_bytes_total" => {
             let sender = sample.label("From").and_then(|id| u64::from_str_radix(&id, 16).ok());
             // Keepalive messages are counted under member 0.
-            if let Some(id) = sender.filter(|id| *id != 0 && metrics.received_bytes.len() < MAX_PEERS) {
+            if let Some(id) = sender
+                && id != 0
+                && metrics.received_bytes.len() < MAX_PEERS
+            {
                 metrics.received_bytes.push((id, value));
             }
             return;
@@ -121,9 +124,10 @@ fn add_to_histogram(histogram: &mut HistogramSample, suffix: &str, sample: &Prom
         "_sum" => histogram.sum += sample.value,
         "_count" => histogram.count += sample.value,
         _ => {
-            let Some(bound) = sample.label("le").and_then(|le| le.parse::<f64>().ok()).filter(|le| !le.is_nan()) else {
+            let Some(bound) = sample.label("le").and_then(|le| le.parse::<f64>().ok()) else { return };
+            if bound.is_nan() {
                 return;
-            };
+            }
             let has_room = histogram.buckets.len() < MAX_BUCKETS;
             match histogram.buckets.iter_mut().find(|(known_bound, _)| *known_bound == bound) {
                 Some((_, count)) => *count += sample.value,

@@ -49,10 +49,15 @@ impl ReceivedLogs {
         let Some(since_ms) = self.log_dir.receiving_since_ms()? else { return Ok(None) };
         let mut logs = ShippedLogs { listening_for: now.since(UnixMs(since_ms)), ..ShippedLogs::default() };
         for ((node, log), reader) in self.nodes.iter().zip(readers) {
-            let last_ms = log.last_received_ms()?.filter(|last_ms| *last_ms >= since_ms);
-            logs.last_line_age.extend(last_ms.map(|last_ms| (node.clone(), now.since(UnixMs(last_ms)))));
+            if let Some(last_ms) = log.last_received_ms()?
+                && last_ms >= since_ms
+            {
+                logs.last_line_age.insert(node.clone(), now.since(UnixMs(last_ms)));
+            }
             let kernel_log = reader.read(log, now)?;
-            logs.kernel.extend((kernel_log != KernelLog::default()).then(|| (node.clone(), kernel_log)));
+            if kernel_log != KernelLog::default() {
+                logs.kernel.insert(node.clone(), kernel_log);
+            }
         }
         Ok(Some(logs))
     }
@@ -85,7 +90,7 @@ struct KernelLogFollower {
     kills: OomKillCollector,
     disks: DiskErrorCollector,
     stalls: StallCollector,
-    /// For each second in which [relevant](matters) lines arrived, their earliest sender timestamp.
+    /// For each second in which [relevant](is_relevant_line) lines arrived, their earliest sender timestamp.
     arrivals: BTreeMap<i64, i64>,
     /// Relevant lines are deduplicated separately, so that other lines do not evict them.
     recent_causes: LineDeduplicator,
@@ -112,7 +117,10 @@ impl KernelLogFollower {
 
     fn push_line(&mut self, line: &LogLine) {
         // The VIP may have moved before defib knew, and then the line is another node's.
-        let Some(text) = to_dmesg_line(line).filter(|_| !line.from_vip) else { return };
+        if line.from_vip {
+            return;
+        }
+        let Some(text) = to_dmesg_line(line) else { return };
         let is_cause = reports_cause(&text);
         if is_cause {
             let earliest_ms = self.arrivals.entry(line.received_ms / 1_000).or_insert(i64::MAX);

@@ -17,11 +17,11 @@ pub async fn poll(snapshots: &Arc<SnapshotDirectory>, _: ProbeKind, deadline: Du
         Ok(Ok(Ok(snapshots))) => ProbeOutcome::Healthy(ProbeData::Snapshots(snapshots)),
         // No snapshot can be restored from an unreadable directory.
         Ok(Ok(Err(error))) => {
-            let failed = Some(format!("{}: {error}", dir()));
+            let last_error = Some(format!("{}: {error}", dir()));
             ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus {
                 interval: snapshots.interval(),
                 newest: None,
-                last_error: failed,
+                last_error,
             }))
         }
         Ok(Err(error)) => ProbeOutcome::Unknown(UnknownCause::LocalError(error.to_string())),

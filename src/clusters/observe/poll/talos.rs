@@ -12,6 +12,7 @@ use defib_engine::observation::{
     APISERVER, ContainerExit, KernelLog, KubeletLog, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
     UnknownCause, is_sole_apiserver_running,
 };
+use defib_engine::time::UnixMs;
 
 use crate::client::ProbeError;
 use crate::client::talos::TalosClient;
@@ -50,51 +51,8 @@ pub async fn poll(client: &TalosClient, kind: ProbeKind, bypass_cache: bool, dea
 async fn fetch_facts(client: &TalosClient, kind: ProbeKind, deadline: Duration) -> Result<ProbeData, ProbeError> {
     match kind {
         ProbeKind::TalosContainers => client.containers(deadline).await.map(ProbeData::TalosContainers),
-        ProbeKind::TalosKubeletLog => {
-            // Ages are relative to the time of the request.
-            let sent = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since_epoch| since_epoch.as_millis());
-            let sent_unix_ms = i64::try_from(sent).unwrap_or(i64::MAX);
-            let (text, runtime, last_exit) = tokio::join!(
-                client.kubelet_log(KUBELET_LOG_LINES, deadline),
-                client.runtime_log(RUNTIME_LOG_LINES, deadline),
-                last_apiserver_exit(client, sent_unix_ms, deadline),
-            );
-            // The kubelet log is required. The other logs are optional.
-            let runtime = runtime.unwrap_or_default();
-            let last_exit = last_exit.map(|(id, exit)| exit_logs::apply_exit_code(exit, &id, &runtime));
-            let kubelet_log = KubeletLog { last_exit, ..klog::parse_kubelet_log(&text?, sent_unix_ms) };
-            Ok(ProbeData::TalosKubeletLog(image_pull::merge_runtime_log(kubelet_log, &runtime, sent_unix_ms)))
-        }
-        ProbeKind::TalosDmesg => {
-            let sent = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since_epoch| since_epoch.as_millis());
-            let until = AwakeInstant::now() + deadline;
-            let parse_line = |(kills, disks, stalls, configured): &mut (
-                OomKillCollector,
-                DiskErrorCollector,
-                StallCollector,
-                Option<_>,
-            ),
-                              line: &str| {
-                *configured = config_apply::parse_apply_time(line).or(*configured);
-                kills.push_line(line);
-                disks.push_line(line);
-                stalls.push_line(line);
-            };
-            let (kills, disks, stalls, configured) = client.kernel_log(parse_line, deadline).await?;
-            // The names of the killed processes are required: without them, a kill of the API server would go
-            // unnoticed.
-            let remaining = until.saturating_duration_since(AwakeInstant::now());
-            let pods = if kills.has_cgroup_victims() { client.containers(remaining).await? } else { Vec::new() };
-            let sent_unix_ms = i64::try_from(sent).unwrap_or(i64::MAX);
-            let disk_errors = disks.finish(sent_unix_ms);
-            let stalls = stalls.finish(sent_unix_ms);
-            Ok(ProbeData::TalosDmesg(KernelLog {
-                disk_errors,
-                stalls,
-                configured_at: configured,
-                ..kills.finish(&pods, sent_unix_ms)
-            }))
-        }
+        ProbeKind::TalosKubeletLog => fetch_kubelet_log(client, deadline).await.map(ProbeData::TalosKubeletLog),
+        ProbeKind::TalosDmesg => fetch_kernel_log(client, deadline).await.map(ProbeData::TalosDmesg),
         ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
         ProbeKind::EtcdReadLinearizable => {
             let sent = AwakeInstant::now();
@@ -113,6 +71,57 @@ async fn fetch_facts(client: &TalosClient, kind: ProbeKind, deadline: Duration) 
     }
 }
 
+/// Returns the current time in Unix milliseconds. The ages of log lines are relative to the time of the request.
+fn current_unix_ms() -> i64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
+}
+
+async fn fetch_kubelet_log(client: &TalosClient, deadline: Duration) -> Result<KubeletLog, ProbeError> {
+    let sent_unix_ms = current_unix_ms();
+    let (text, runtime, last_exit) = tokio::join!(
+        client.kubelet_log(KUBELET_LOG_LINES, deadline),
+        client.runtime_log(RUNTIME_LOG_LINES, deadline),
+        last_apiserver_exit(client, sent_unix_ms, deadline),
+    );
+    // The kubelet log is required. The other logs are optional.
+    let runtime = runtime.unwrap_or_default();
+    let last_exit = last_exit.map(|(id, exit)| exit_logs::apply_exit_code(exit, &id, &runtime));
+    let kubelet_log = KubeletLog { last_exit, ..klog::parse_kubelet_log(&text?, sent_unix_ms) };
+    Ok(image_pull::merge_runtime_log(kubelet_log, &runtime, sent_unix_ms))
+}
+
+/// The parsers that receive each line of the kernel log.
+#[derive(Default)]
+struct KernelLogParsers {
+    kills: OomKillCollector,
+    disks: DiskErrorCollector,
+    stalls: StallCollector,
+    configured_at: Option<UnixMs>,
+}
+
+impl KernelLogParsers {
+    fn push_line(&mut self, line: &str) {
+        self.configured_at = config_apply::parse_apply_time(line).or(self.configured_at);
+        self.kills.push_line(line);
+        self.disks.push_line(line);
+        self.stalls.push_line(line);
+    }
+}
+
+async fn fetch_kernel_log(client: &TalosClient, deadline: Duration) -> Result<KernelLog, ProbeError> {
+    let sent_unix_ms = current_unix_ms();
+    let until = AwakeInstant::now() + deadline;
+    let KernelLogParsers { kills, disks, stalls, configured_at } =
+        client.kernel_log(KernelLogParsers::push_line, deadline).await?;
+    // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
+    let remaining = until.saturating_duration_since(AwakeInstant::now());
+    let pods = if kills.has_cgroup_victims() { client.containers(remaining).await? } else { Vec::new() };
+    let disk_errors = disks.finish(sent_unix_ms);
+    let stalls = stalls.finish(sent_unix_ms);
+    Ok(KernelLog { disk_errors, stalls, configured_at, ..kills.finish(&pods, sent_unix_ms) })
+}
+
 /// Returns the ID and exit cause of the last exited API server container. Returns `None` if an API server is running
 /// with no exited one, or if no log can be read.
 async fn last_apiserver_exit(
@@ -121,20 +130,22 @@ async fn last_apiserver_exit(
     deadline: Duration,
 ) -> Option<(String, ContainerExit)> {
     let until = AwakeInstant::now() + deadline;
-    let containers =
-        client.containers(deadline).await.ok().filter(|containers| !is_sole_apiserver_running(containers))?;
-    let mut newest = None;
-    for exited in containers
-        .iter()
-        .filter(|container| container.name == APISERVER && !container.running)
-        .take(MAX_EXITED_CONTAINERS)
-    {
+    let containers = client.containers(deadline).await.ok()?;
+    if is_sole_apiserver_running(&containers) {
+        return None;
+    }
+    let exited_apiservers = containers.iter().filter(|container| container.name == APISERVER && !container.running);
+    let mut exits = Vec::new();
+    for exited in exited_apiservers.take(MAX_EXITED_CONTAINERS) {
         let remaining = until.saturating_duration_since(AwakeInstant::now());
         let log = client.container_log(exited, EXIT_LOG_LINES, remaining).await.ok();
-        let exit = log.and_then(|log| exit_logs::parse_exit(&log, now_unix_ms));
-        newest = newest.into_iter().chain(exit.map(|exit| (exited.id.clone(), exit))).min_by_key(|(_, exit)| exit.age);
+        if let Some(log) = log
+            && let Some(exit) = exit_logs::parse_exit(&log, now_unix_ms)
+        {
+            exits.push((exited.id.clone(), exit));
+        }
     }
-    newest
+    exits.into_iter().min_by_key(|(_, exit)| exit.age)
 }
 
 /// Maps a Talos error to an etcd error. A failure of Talos itself leaves etcd's state unknown.

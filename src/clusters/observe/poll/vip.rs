@@ -37,7 +37,8 @@ async fn probe_vip(
         Ok(_) if leads_elsewhere => client.confirm_load_balancer(),
         // The address has moved to another node meanwhile.
         Err(ProbeError::Failed(ProbeFailure::Reset)) if leads_elsewhere => {
-            (connection, requested_at) = (client.open(connect_deadline()).await?, AwakeInstant::now());
+            connection = client.open(connect_deadline()).await?;
+            requested_at = AwakeInstant::now();
             reply = request_readyz(client, &mut connection, (kind, deadlines), until).await;
         }
         _ => {}

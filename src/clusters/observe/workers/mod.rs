@@ -2,8 +2,8 @@
 //!
 //! A healthy worker gets no requests: its lease is read from etcd anyway, and the API server lists all nodes in one
 //! response. Only a worker that is or recently was lost is queried: one per run, through a healthy control plane node,
-//! within a budget shared by all workers ([`visit`]). A failing source leaves the known state unchanged; the control
-//! plane's own probes report the failure.
+//! within a budget shared by all workers ([`talos_query`]). A failing source leaves the known state unchanged; the
+//! control plane's own probes report the failure.
 
 mod registry;
 mod talos_query;
@@ -114,8 +114,10 @@ impl WorkersProbe {
 
     /// Records the health of a control plane node.
     pub(super) fn record(&self, Observation { target, kind, outcome, .. }: &Observation) {
-        let node = self.control_planes.iter().position(|node| Some(&node.name) == target.node());
-        let Some(index) = node.filter(|_| HEALTH_PROBE_KINDS.contains(kind)) else { return };
+        if !HEALTH_PROBE_KINDS.contains(kind) {
+            return;
+        }
+        let Some(index) = self.control_planes.iter().position(|node| Some(&node.name) == target.node()) else { return };
         let has_failed = match outcome {
             ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver)) => !apiserver.ready,
             ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
@@ -125,10 +127,10 @@ impl WorkersProbe {
         if let (ProbeKind::Apiserver, ProbeOutcome::Unhealthy(failure)) = (kind, outcome) {
             state.last_failure = Some(failure.clone());
         }
-        match state.failures.get_mut(&(index, *kind)) {
-            _ if has_failed => drop(state.failures.insert((index, *kind), (true, Instant::now()))),
-            Some((failing, _)) => *failing = false,
-            None => {}
+        if has_failed {
+            state.failures.insert((index, *kind), (true, Instant::now()));
+        } else if let Some((failing, _)) = state.failures.get_mut(&(index, *kind)) {
+            *failing = false;
         }
     }
 
@@ -145,7 +147,8 @@ impl WorkersProbe {
 
     /// Runs the probe once.
     pub(super) async fn poll(&self, deadline: Duration) -> ProbeOutcome {
-        let (now, started) = (Instant::now(), awake_time::AwakeInstant::now());
+        let now = Instant::now();
+        let started = awake_time::AwakeInstant::now();
         let members = self.control_planes.iter().filter_map(|node| node.member.as_ref());
         // The member that was watched longest has seen the most lease renewals.
         let leases = members.filter_map(|member| member.renewals(ProbeKind::EtcdNodeLeases.max_age()));
@@ -165,7 +168,9 @@ impl WorkersProbe {
         );
         let state = self.lock_state();
         // Without a Node object or the node list, a cordoned worker cannot be told from a lost worker.
-        if let Some(cause) = state.unreadable.clone().filter(|_| !state.registry.has_list) {
+        if !state.registry.has_list
+            && let Some(cause) = state.unreadable.clone()
+        {
             return ProbeOutcome::Unknown(cause);
         }
         let facts = state.registry.facts(now);
@@ -173,11 +178,10 @@ impl WorkersProbe {
             return ProbeOutcome::Unhealthy(ProbeFailure::TooLarge);
         }
         let no_data = facts.total.is_none() && state.next_list.is_none();
-        state
-            .last_failure
-            .clone()
-            .filter(|_| no_data)
-            .map_or(ProbeOutcome::Healthy(ProbeData::Workers(facts)), ProbeOutcome::Unhealthy)
+        if no_data && let Some(failure) = state.last_failure.clone() {
+            return ProbeOutcome::Unhealthy(failure);
+        }
+        ProbeOutcome::Healthy(ProbeData::Workers(facts))
     }
 
     async fn list_nodes(&self, via_node: &ControlPlaneClients, now: Instant, until: awake_time::AwakeInstant) {
@@ -185,13 +189,17 @@ impl WorkersProbe {
             let state = self.lock_state();
             state.next_list.is_some_and(|(next, denied)| now < next && (denied || state.registry.is_stable(now)))
         };
-        let Some(apiserver) = via_node.apiserver.as_ref().filter(|_| !too_early) else { return };
+        if too_early {
+            return;
+        }
+        let Some(apiserver) = &via_node.apiserver else { return };
         let result = apiserver.list_nodes(until).await;
         let mut state = self.lock_state();
         match result {
             Ok(nodes) => {
                 state.registry.record_node_list(Some(nodes), now);
-                (state.next_list, state.is_list_too_large) = (Some((now + LIST_INTERVAL, false)), false);
+                state.next_list = Some((now + LIST_INTERVAL, false));
+                state.is_list_too_large = false;
             }
             // A starting API server denies everyone for a second, so a single denial does not mean that the role is
             // gone.
@@ -203,10 +211,12 @@ impl WorkersProbe {
             }
             Err(ProbeError::Failed(ProbeFailure::TooLarge)) => {
                 state.registry.record_node_list(None, now);
-                (state.next_list, state.is_list_too_large) = (Some((now + DENIED_RETRY_DELAY, true)), true);
+                state.next_list = Some((now + DENIED_RETRY_DELAY, true));
+                state.is_list_too_large = true;
             }
             Err(ProbeError::Failed(failure)) => {
-                (state.last_failure, state.rotation) = (Some(failure), state.rotation + 1)
+                state.last_failure = Some(failure);
+                state.rotation += 1;
             }
             Err(ProbeError::Unknown(_)) => state.rotation += 1,
         }
@@ -215,9 +225,10 @@ impl WorkersProbe {
     /// Without the list, reads from etcd whether the control-plane nodes are Ready. A kubelet whose runtime has stopped
     /// still renews its lease.
     async fn read_control_planes(&self, via_node: &ControlPlaneClients, now: Instant, until: awake_time::AwakeInstant) {
-        let Some(member) = via_node.member.as_ref().filter(|_| self.lock_state().registry.needs_conditions(now)) else {
+        let Some(member) = &via_node.member else { return };
+        if !self.lock_state().registry.needs_conditions(now) {
             return;
-        };
+        }
         let mut conditions = BTreeMap::new();
         for ControlPlaneClients { name, .. } in &self.control_planes {
             match member.is_node_ready(name, until.saturating_duration_since(awake_time::AwakeInstant::now())).await {
@@ -256,7 +267,8 @@ impl WorkersProbe {
             let Ok(result) = result else { return };
             let (node, uuid) = result.unwrap_or_default();
             if let Some(entry) = self.lock_state().registry.entry(name) {
-                (entry.node, entry.uuid) = (Some((now, node)), Some(uuid));
+                entry.node = Some((now, node));
+                entry.uuid = Some(uuid);
             }
         }
     }
@@ -278,10 +290,13 @@ impl WorkersProbe {
                 let due = entry.next_query.map(|(due, _)| due);
                 let address = entry.address()?;
                 let is_off = entry.is_lost() && entry.vm.as_ref().is_some_and(|vm| vm.state.is_off());
-                (due.is_none_or(|due| due <= now) && !is_off).then_some((due, name, address))
+                if due.is_none_or(|due| due <= now) && !is_off { Some((due, name, address)) } else { None }
             };
             let (_, name, address) = unstable.into_iter().filter_map(due).min_by_key(|(due, ..)| *due)?;
-            state.budget.try_reserve(now, now + ProbeKind::Workers.deadline()).then_some((name, address))?
+            if !state.budget.try_reserve(now, now + ProbeKind::Workers.deadline()) {
+                return None;
+            }
+            (name, address)
         };
         let talos = TalosClient::new(Arc::clone(credential), via_node.talos).proxying_to(address);
         let machine = talos_query::query_machine(&talos, &name, until).await;
@@ -296,7 +311,7 @@ impl WorkersProbe {
         let first = entry.machine.as_ref().and_then(|(_, machine)| Some(machine.status_versions?.0));
         let machine = machine?;
         // A reboot resets the version counter.
-        let status_versions = machine.status_versions.map(|(_, now)| (first.unwrap_or(now).min(now), now));
+        let status_versions = machine.status_versions.map(|(_, latest)| (first.unwrap_or(latest).min(latest), latest));
         entry.machine = Some((now, WorkerMachine { status_versions, ..machine }));
         Some(())
     }

@@ -79,7 +79,7 @@ impl WorkerEntry {
             let mut machine = machine.clone();
             machine.booted_ago = machine.booted_ago.saturating_add(age);
             machine.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
-            (age < WorkerPool::STABLE_AFTER).then_some(machine)
+            if age < WorkerPool::STABLE_AFTER { Some(machine) } else { None }
         };
         WorkerNode {
             name: name.to_owned(),
@@ -102,7 +102,7 @@ impl WorkerRegistry {
     /// Records the time since each lease's last observed renewal. `None` if the leases cannot be read now.
     pub(super) fn record_leases(&mut self, leases: Option<Vec<(String, Duration)>>, now: Instant) {
         let Some(leases) = leases else {
-            self.leases_unreliable_at = Some(now).filter(|_| self.has_leases);
+            self.leases_unreliable_at = if self.has_leases { Some(now) } else { None };
             return;
         };
         self.has_leases = true;
@@ -122,7 +122,8 @@ impl WorkerRegistry {
 
     /// Records the node list. `None` if defib may not read it.
     pub(super) fn record_node_list(&mut self, list: Option<Vec<ListedNode>>, now: Instant) {
-        let is_first_list = !std::mem::replace(&mut self.has_list, list.is_some());
+        let is_first_list = !self.has_list;
+        self.has_list = list.is_some();
         self.nodes.values_mut().for_each(|entry| entry.ready = None);
         for ListedNode { name, ready, details: node } in list.unwrap_or_default() {
             let entry = self.nodes.entry(name).or_default();
@@ -130,7 +131,8 @@ impl WorkerRegistry {
             if is_first_list && entry.state.is_none() {
                 entry.state = Some((!ready && !node.cordoned, now));
             }
-            (entry.ready, entry.node) = (Some(ready), Some((now, node)));
+            entry.ready = Some(ready);
+            entry.node = Some((now, node));
         }
     }
 
@@ -236,7 +238,7 @@ impl WorkerRegistry {
         let healthy = self.workers().filter(|(_, entry)| !entry.is_unstable(now));
         let versions: BTreeSet<_> = healthy.filter_map(|(_, entry)| entry.node.as_ref()?.1.version.as_ref()).collect();
         WorkerPool {
-            total: (self.has_leases || self.has_list).then(|| self.workers().count() as u64),
+            total: if self.has_leases || self.has_list { Some(self.workers().count() as u64) } else { None },
             lost: self.workers().filter(|(_, entry)| entry.is_lost()).count() as u64,
             unhealthy: self
                 .lost_or_flapping()

@@ -25,9 +25,11 @@ impl CallBudget {
     /// Reserves the calls for a complete query that finishes by `ends_at`. Returns `false` if the budget is used up.
     pub(super) fn try_reserve(&mut self, now: Instant, ends_at: Instant) -> bool {
         self.0.retain(|at| now.saturating_duration_since(*at) <= WINDOW);
-        let available = self.0.len() + CALLS_PER_QUERY <= MAX_CALLS_PER_WINDOW;
-        self.0.extend(std::iter::repeat_n(ends_at, if available { CALLS_PER_QUERY } else { 0 }));
-        available
+        if self.0.len() + CALLS_PER_QUERY > MAX_CALLS_PER_WINDOW {
+            return false;
+        }
+        self.0.extend(std::iter::repeat_n(ends_at, CALLS_PER_QUERY));
+        true
     }
 
     /// Releases the unused calls of a query that ended after its first call.
@@ -56,7 +58,8 @@ pub(super) async fn query_machine(
         let kills = talos.kernel_log(OomKillCollector::push_line, remaining()).await.ok()?;
         machine.oom_kills = kills.finish(&[], i64::try_from(now.as_millis()).ok()?).oom_kills;
         machine.booted_ago = now.saturating_sub(Duration::from_secs(talos.boot_time(remaining()).await.ok()?));
-        machine.status_versions = talos.node_status_version(name, remaining()).await.ok()?.map(|now| (now, now));
+        machine.status_versions =
+            talos.node_status_version(name, remaining()).await.ok()?.map(|version| (version, version));
         Some(())
     };
     optional_calls.await;

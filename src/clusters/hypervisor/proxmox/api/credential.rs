@@ -53,8 +53,11 @@ impl CredentialSource for ProxmoxCredential {
 /// [`ProxmoxTokenError`]: the secret cannot be read.
 pub fn authorization_header(token: &ProxmoxTokenConfig) -> Result<HeaderValue, ProxmoxTokenError> {
     let secret = secret::read_secret(&token.secret_file, SecretKind::Token).map_err(ProxmoxTokenError::File)?;
+    if !is_uuid(&secret) {
+        return Err(ProxmoxTokenError::InvalidSecret);
+    }
     let header = HeaderValue::try_from(format!("PVEAPIToken={}={secret}", token.id));
-    let mut header = header.ok().filter(|_| is_uuid(&secret)).ok_or(ProxmoxTokenError::InvalidSecret)?;
+    let mut header = header.map_err(|_| ProxmoxTokenError::InvalidSecret)?;
     header.set_sensitive(true);
     Ok(header)
 }

@@ -54,9 +54,10 @@ struct ProxmoxEndpointState {
 impl ProxmoxApiEndpoint {
     /// Creates the endpoint without resolving or connecting.
     pub(super) fn new(settings: config::ProxmoxEndpoint) -> ProxmoxApiEndpoint {
-        let address = settings.host.parse().ok().map(|address: IpAddr| SocketAddr::new(address, settings.port));
-        let state =
-            ProxmoxEndpointState { addresses: address.into_iter().collect(), ..ProxmoxEndpointState::default() };
+        let mut state = ProxmoxEndpointState::default();
+        if let Ok(address) = settings.host.parse::<IpAddr>() {
+            state.addresses.push(SocketAddr::new(address, settings.port));
+        }
         ProxmoxApiEndpoint { settings, state: Mutex::new(state) }
     }
 

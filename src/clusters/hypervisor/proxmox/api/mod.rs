@@ -6,7 +6,7 @@
 //! respond last. Each request uses its own connection, because Proxmox closes idle ones after 5 s and a round comes
 //! every 10 s.
 //!
-//! One deadline covers the whole call, bytes and rows are limited, and a command is sent at most once (`order`). The
+//! One deadline covers the whole call, bytes and rows are limited, and a command is sent at most once (`command`). The
 //! driver interprets the responses.
 
 mod command;
@@ -330,7 +330,10 @@ fn absent_to_none<T>(response: Result<T, ProbeError>) -> Result<Option<T>, Probe
 }
 
 fn tasks_path(host: &str, guest: Option<u64>) -> String {
-    let guest = guest.map_or_else(String::new, |guest| format!("&vmid={guest}"));
+    let guest = match guest {
+        Some(guest) => format!("&vmid={guest}"),
+        None => String::new(),
+    };
     format!("nodes/{}/tasks?source=all{guest}", percent_encode(host))
 }
 

@@ -88,7 +88,8 @@ struct RawResourceRow {
 
 impl<'de> Deserialize<'de> for ProxmoxResources {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxResources, D::Error> {
-        let ProxmoxResources { mut guests, mut hosts } = ProxmoxResources::default();
+        let mut guests: Vec<ProxmoxGuest> = Vec::new();
+        let mut hosts: Vec<ProxmoxHost> = Vec::new();
         for_each_row(deserializer, |row: RawResourceRow| match row.r#type.0.as_deref() {
             Some("qemu") => guests.extend(row.into_guest(ProxmoxGuestKind::Vm)),
             Some("lxc") => guests.extend(row.into_guest(ProxmoxGuestKind::Container)),
@@ -168,7 +169,10 @@ impl<'de> Deserialize<'de> for ProxmoxClusterStatus {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxClusterStatus, D::Error> {
         let mut cluster = ProxmoxClusterStatus::default();
         for_each_row(deserializer, |row: RawClusterStatusRow| match (row.r#type.0.as_deref(), row.name.0) {
-            (Some("cluster"), name) => (cluster.name, cluster.quorate) = (name, row.quorate.0),
+            (Some("cluster"), name) => {
+                cluster.name = name;
+                cluster.quorate = row.quorate.0;
+            }
             (Some("node"), Some(name)) => cluster.members.push(ProxmoxClusterMember {
                 name,
                 online: row.online.0 == Some(true),

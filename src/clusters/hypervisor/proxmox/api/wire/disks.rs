@@ -20,7 +20,11 @@ impl<'de> Deserialize<'de> for ReplicatingGuests {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ReplicatingGuests, D::Error> {
         let mut guests = Vec::new();
         for_each_row(deserializer, |row: RawReplicationRow| {
-            guests.extend(row.guest.0.filter(|_| row.pid.0.is_some()))
+            if let Some(guest) = row.guest.0
+                && row.pid.0.is_some()
+            {
+                guests.push(guest);
+            }
         })?;
         Ok(ReplicatingGuests(guests))
     }

@@ -53,7 +53,7 @@ impl LenientF64 {
     reason = "what is below zero is left out, and what is too large is as large as can be"
 )]
 pub(super) fn truncate_to_u64(number: f64) -> Option<u64> {
-    (number >= 0.0 && number.is_finite()).then_some(number as u64)
+    if number >= 0.0 && number.is_finite() { Some(number as u64) } else { None }
 }
 
 /// Any scalar value. Lists and maps count as missing.
@@ -180,9 +180,9 @@ pub(super) fn for_each_row<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer.deserialize_any(RowVisitor(on_row, PhantomData))
 }
 
-struct RowVisitor<Take, T>(Take, PhantomData<T>);
+struct RowVisitor<F, T>(F, PhantomData<T>);
 
-impl<'de, Take: FnMut(T), T: Deserialize<'de>> Visitor<'de> for RowVisitor<Take, T> {
+impl<'de, F: FnMut(T), T: Deserialize<'de>> Visitor<'de> for RowVisitor<F, T> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -51,7 +51,9 @@ impl FromStr for Upid {
             return Err(ParseUpidError);
         };
         let hex = |digits: &str| i64::from_str_radix(digits, 16).map_err(|_| ParseUpidError);
-        let (_, _, started_s) = (hex(pid)?, hex(ticks)?, hex(started)?);
+        hex(pid)?;
+        hex(ticks)?;
+        let started_s = hex(started)?;
         let is_printable = text.chars().all(|character| character.is_ascii_graphic());
         if host.is_empty() || kind.is_empty() || !is_printable || text.len() > UPID_BYTES_MAX {
             return Err(ParseUpidError);
@@ -119,7 +121,7 @@ impl TryFrom<RawProxmoxTask> for ProxmoxTask {
         let exit_status = row.exitstatus.0.or(row.status.0).unwrap_or_default();
         Ok(ProxmoxTask {
             upid: row.upid.0.unwrap_or_default().parse()?,
-            exit_status: (!is_running).then_some(exit_status),
+            exit_status: if is_running { None } else { Some(exit_status) },
         })
     }
 }

@@ -93,7 +93,7 @@ impl From<RawVmStatus> for ProxmoxVmStatus {
     fn from(raw: RawVmStatus) -> ProxmoxVmStatus {
         let is_running = raw.status.0.as_deref() == Some("running");
         ProxmoxVmStatus {
-            qemu_responds: is_running.then(|| raw.qemu_responds()),
+            qemu_responds: if is_running { Some(raw.qemu_responds()) } else { None },
             state: raw.qmpstatus.0.or(raw.status.0).unwrap_or_else(|| UNKNOWN_STATE.to_owned()),
             name: raw.name.0,
             template: raw.template.0 == Some(true),
