@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use defib_config::NodeConfig;
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
-use defib_engine::status::ClusterStatus;
+use defib_engine::status::{ClusterStatus, Finding};
 use serde::Serialize;
 
 use super::headline::{finding_title, outstanding_steps};
@@ -104,35 +104,40 @@ pub(crate) fn build_advice(context: TextContext<'_>, status: &ClusterStatus) -> 
     let mut open: Vec<_> = status.findings.iter().filter(|finding| is_included(finding.class, finding.layer)).collect();
     open.sort_by_key(|finding| (finding.class == Severity::Advice, finding.layer, finding.key.clone()));
     let by_finding = group_by_key(open.into_iter().map(|finding| (finding.key.rule, finding)));
-    let to_advice = |(finding, findings): (&'static str, Vec<&defib_engine::status::Finding>)| {
-        let keys: Vec<&FindingKey> = findings.iter().map(|open_finding| &open_finding.key).collect();
-        let mut evidence: Vec<String> =
-            findings.iter().map(|open_finding| open_finding.evidence(status.now).into_owned()).collect();
-        evidence.dedup();
-        let mut next_steps: Vec<String> = Vec::new();
-        // A step that names no node is the same for all nodes.
-        for (_, step) in keys.iter().flat_map(|key| outstanding_steps(context, status, key)) {
-            if !next_steps.contains(&step) {
-                next_steps.push(step);
-            }
+    by_finding.into_iter().map(|(rule, findings)| advice_for_rule(context, status, rule, &findings)).collect()
+}
+
+/// Merges the open findings of one rule into one recommendation.
+fn advice_for_rule(
+    context: TextContext<'_>,
+    status: &ClusterStatus,
+    rule: &'static str,
+    findings: &[&Finding],
+) -> AdviceJson {
+    let keys: Vec<&FindingKey> = findings.iter().map(|finding| &finding.key).collect();
+    let mut evidence: Vec<String> = findings.iter().map(|finding| finding.evidence(status.now).into_owned()).collect();
+    evidence.dedup();
+    let mut next_steps: Vec<String> = Vec::new();
+    // A step that names no node is the same for all nodes.
+    for (_, step) in keys.iter().flat_map(|key| outstanding_steps(context, status, key)) {
+        if !next_steps.contains(&step) {
+            next_steps.push(step);
         }
-        AdviceJson {
-            finding,
-            nodes: keys.iter().filter_map(|key| key.subject.node().cloned()).collect(),
-            title: finding_title(&keys),
-            evidence,
-            next_steps,
-            command: None,
-            afterwards: Vec::new(),
-            iac_snippets: IAC_SNIPPETS
-                .iter()
-                .filter(|(name, _)| *name == finding)
-                .flat_map(|(_, snippets)| *snippets)
-                .copied()
-                .collect(),
-        }
+    }
+    let iac_snippets = match IAC_SNIPPETS.iter().find(|(name, _)| *name == rule) {
+        Some((_, snippets)) => snippets.to_vec(),
+        None => Vec::new(),
     };
-    by_finding.into_iter().map(to_advice).collect()
+    AdviceJson {
+        finding: rule,
+        nodes: keys.iter().filter_map(|key| key.subject.node().cloned()).collect(),
+        title: finding_title(&keys),
+        evidence,
+        next_steps,
+        command: None,
+        afterwards: Vec::new(),
+        iac_snippets,
+    }
 }
 
 const LOGS_NOT_SHIPPED: &str = "logs-not-shipped";
@@ -148,7 +153,10 @@ pub fn add_log_shipping_advice(
     let open = advice.extract_if(.., |item| item.finding == LOGS_NOT_SHIPPED).next();
     let stopped_sending = |node: &NodeConfig| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
     let nodes: Vec<&NodeConfig> = nodes.iter().filter(|node| stopped_sending(node) || !has_lines(node)).collect();
-    let Some(rule) = defib_engine::diagnosis::find_rule(LOGS_NOT_SHIPPED).filter(|_| !nodes.is_empty()) else { return };
+    if nodes.is_empty() {
+        return;
+    }
+    let Some(rule) = defib_engine::diagnosis::find_rule(LOGS_NOT_SHIPPED) else { return };
     let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
     let services_patch = format!(
         "'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{receiver}/\", format: json_lines}}]}}}}}}'"
@@ -171,7 +179,10 @@ pub fn add_log_shipping_advice(
         finding: LOGS_NOT_SHIPPED,
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
         title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
-        evidence: open.map_or_else(|| vec!["defib has no log line from there".to_owned()], |open| open.evidence),
+        evidence: match open {
+            Some(open) => open.evidence,
+            None => vec!["defib has no log line from there".to_owned()],
+        },
         next_steps,
         command: Some(command),
         afterwards: old_destination_steps(&addresses),

@@ -64,7 +64,10 @@ fn remaining_ms(blocker: &BlockerJson) -> u64 {
 
 /// Returns one blocker per distinct cause, hardest to clear first. Excludes a missing permission.
 pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
-    let waits_for_quorum = |blocker: &BlockerJson| matches!(&blocker.until, UnblockConditionJson::FindingClears { finding } if finding == ETCD_QUORUM_LOST);
+    let waits_for_quorum = |blocker: &BlockerJson| match &blocker.until {
+        UnblockConditionJson::FindingClears { finding } => finding == ETCD_QUORUM_LOST,
+        _ => false,
+    };
     let no_quorum = blockers.iter().any(waits_for_quorum);
     let mut distinct: Vec<(&str, &BlockerJson)> = Vec::new();
     for blocker in blockers.iter().filter(|blocker| blocker.check != AUTHORITY_GUARD) {

@@ -50,11 +50,11 @@ impl ClusterStateJson {
             || self.metrics.values().any(|metrics| metrics.vm.is_some())
             || self.findings.iter().any(|finding| finding.layer == host)
             || self.unknown.iter().any(|unknown| unknown.layer == host);
-        has_hypervisor
-            .then_some(StackLayer::Host)
-            .into_iter()
-            .chain([StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver])
-            .collect()
+        let mut layers = vec![StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver];
+        if has_hypervisor {
+            layers.insert(0, StackLayer::Host);
+        }
+        layers
     }
 
     /// The state of a layer on a node, or for `cluster`.
@@ -71,7 +71,10 @@ impl ClusterStateJson {
         }
         let cell = self.finding_cell(layer, scope).or_else(|| self.unknown_cell(layer, scope));
         let cell = cell.unwrap_or_else(|| self.responding_cell(layer, scope));
-        let Some(node) = self.vip_holder.as_deref().filter(|_| layer == StackLayer::Vip) else { return cell };
+        if layer != StackLayer::Vip {
+            return cell;
+        }
+        let Some(node) = self.vip_holder.as_deref() else { return cell };
         match self.finding_cell(StackLayer::Apiserver, node) {
             Some(apiserver) if apiserver.level >= HealthLevel::Degraded && cell.level < HealthLevel::Degraded => {
                 StatusCell::new(
@@ -142,9 +145,10 @@ impl ClusterStateJson {
     fn healthy_cell(&self, layer: StackLayer, scope: &str, label: &str) -> StatusCell {
         let is_root =
             self.root.as_ref().is_some_and(|root| root.scope == scope && is_layer_fault(&root.finding, layer));
-        match is_root && self.headline.state >= HealthLevel::Degraded {
-            true => StatusCell::new(HealthLevel::Risk, "was the cause", "it has ended, but its effects last"),
-            false => StatusCell::new(HealthLevel::Healthy, label, ""),
+        if is_root && self.headline.state >= HealthLevel::Degraded {
+            StatusCell::new(HealthLevel::Risk, "was the cause", "it has ended, but its effects last")
+        } else {
+            StatusCell::new(HealthLevel::Healthy, label, "")
         }
     }
 }

@@ -54,14 +54,14 @@ pub fn build_check_report(
     probes: &[&Observation],
     missing: Vec<MissingCredential>,
 ) -> CheckReport {
-    let frame = StateContext {
+    let state_context = StateContext {
         without_journal: Some("one look reads no journal".to_owned()),
         ..StateContext::without_daemon(context, status.now)
     };
     let mut state = ClusterStateJson {
         source: StateSource::OneOffCheck,
         journal_writable: false,
-        ..build_cluster_state(frame, Some(status))
+        ..build_cluster_state(state_context, Some(status))
     };
     // A check prints its own follow-up command.
     state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_STEP_PREFIX));

@@ -39,7 +39,7 @@ impl WatchedCluster {
         TemplateVars {
             node,
             address: node.and_then(|node| self.address(node)),
-            addresses: Some(addresses).filter(|list| !list.is_empty()),
+            addresses: if addresses.is_empty() { None } else { Some(addresses) },
             port: self.servers.first().and_then(|server| split_port(server).1),
             vip: self.vip.as_deref().map(|vip| split_port(vip).0),
             vip_port: self.vip.as_deref().and_then(|vip| split_port(vip).1),
@@ -50,7 +50,10 @@ impl WatchedCluster {
     /// The control plane endpoint with the port that defib probes.
     pub(super) fn endpoint(&self, status: &ClusterStatus) -> Option<String> {
         let vip = self.vip.as_deref()?;
-        Some(status.load_balancer_port.map_or_else(|| vip.to_owned(), |port| format!("{}:{port}", split_port(vip).0)))
+        match status.load_balancer_port {
+            Some(port) => Some(format!("{}:{port}", split_port(vip).0)),
+            None => Some(vip.to_owned()),
+        }
     }
 
     /// Combines the cluster with the global mode. Output text depends on both.

@@ -91,18 +91,24 @@ impl ClusterHeadline {
     /// Returns the level, title and sentence to display. A cluster is not shown as healthy while defib confirms a
     /// fault.
     pub fn summary(&self) -> (HealthLevel, &'static str, &str) {
-        match self.confirming.as_deref().filter(|_| self.state == HealthLevel::Healthy) {
-            Some(fault) => (HealthLevel::Unknown, "Confirming", fault),
-            None => (self.state, self.state.title(), &self.sentence),
+        match self.confirming.as_deref() {
+            Some(fault) if self.state == HealthLevel::Healthy => (HealthLevel::Unknown, "Confirming", fault),
+            _ => (self.state, self.state.title(), &self.sentence),
         }
     }
 
     /// Returns the labelled owner and runbook, unless the cluster is healthy.
     pub fn contacts(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let fields = [("Owner", &self.owner), ("Runbook", &self.runbook)].into_iter();
-        fields
-            .filter(|_| self.state != HealthLevel::Healthy)
-            .filter_map(|(label, value)| Some((label, value.as_deref()?)))
+        let mut contacts = Vec::new();
+        if self.state != HealthLevel::Healthy {
+            if let Some(owner) = self.owner.as_deref() {
+                contacts.push(("Owner", owner));
+            }
+            if let Some(runbook) = self.runbook.as_deref() {
+                contacts.push(("Runbook", runbook));
+            }
+        }
+        contacts.into_iter()
     }
 }
 
@@ -131,11 +137,14 @@ pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) 
     };
     let state = HealthLevel::from_status(status);
     let root = root_cause(status);
-    let other_problems = root.map_or_else(Vec::new, |root| independent_problems(status, root));
+    let other_problems = match root {
+        Some(root) => independent_problems(status, root),
+        None => Vec::new(),
+    };
     let (cause, confidence) = describe_cause(status).unzip();
     let began = problem_start_ms(state, status);
     // The state dates from the end of the last outage. Changes made after the problem began are not suspects.
-    let ended = status.outage.and_then(|outage| outage.ended_at).filter(|_| state != HealthLevel::Outage);
+    let ended = if state == HealthLevel::Outage { None } else { status.outage.and_then(|outage| outage.ended_at) };
     ClusterHeadline {
         state,
         sentence: describe_state(context, state, status),
@@ -144,7 +153,7 @@ pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) 
         outage: status
             .outage
             .map(|outage| OutagePeriodJson { began_ms: outage.started_at.0, ended_ms: outage.ended_at.map(|at| at.0) }),
-        confirming: pending_fault(status).filter(|_| state == HealthLevel::Healthy),
+        confirming: if state == HealthLevel::Healthy { pending_fault(status) } else { None },
         cause,
         confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: crate::recent_changes::summarize_changes(status, root, began),
@@ -163,7 +172,10 @@ pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) 
 pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
     let nodes: Vec<&str> = keys.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let rule = keys.first().and_then(|key| diagnosis::find_rule(key.rule));
-    rule.map_or_else(String::new, |rule| rule.render_title(&nodes))
+    match rule {
+        Some(rule) => rule.render_title(&nodes),
+        None => String::new(),
+    }
 }
 
 /// Describes the pending fault of the lowest component, on all nodes that have it.
@@ -196,10 +208,11 @@ fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
 
 /// A known fault of workers beside an incident. It explains why pods are affected, and its steps can wait.
 fn worker_fault(status: &ClusterStatus) -> Option<String> {
-    let first = status.root_cause().and(ranked_risks(status).into_iter().next())?;
-    let rule = diagnosis::find_rule(first.key.rule)
-        .filter(|rule| is_about_workers(rule) && rule.failure_mode == FailureMode::Standalone)?;
-    Some(rule.render_title(&[]))
+    status.root_cause()?;
+    let first = *ranked_risks(status).first()?;
+    let rule = diagnosis::find_rule(first.key.rule)?;
+    let is_known_worker_fault = is_about_workers(rule) && rule.failure_mode == FailureMode::Standalone;
+    if is_known_worker_fault { Some(rule.render_title(&[])) } else { None }
 }
 
 fn is_about_workers(rule: &DiagnosisRule) -> bool {

@@ -213,13 +213,13 @@ impl From<&UnblockCondition> for UnblockCategory {
     }
 }
 
-fn unknown_to_json(unknown_to_json: &defib_engine::status::UnknownCondition) -> UnknownFindingJson {
+fn unknown_to_json(unknown: &defib_engine::status::UnknownCondition) -> UnknownFindingJson {
     UnknownFindingJson {
-        key: FindingKeyJson::from(&unknown_to_json.key),
-        layer: unknown_to_json.layer.name().to_owned(),
-        class: unknown_to_json.class.name().to_owned(),
-        message: unknown_to_json.reason.to_string(),
-        reason: (&unknown_to_json.reason).into(),
+        key: FindingKeyJson::from(&unknown.key),
+        layer: unknown.layer.name().to_owned(),
+        class: unknown.class.name().to_owned(),
+        message: unknown.reason.to_string(),
+        reason: (&unknown.reason).into(),
     }
 }
 
@@ -240,14 +240,14 @@ fn passed_check_to_json((check, message): &(&'static str, engine::ReasonMessage)
     PassedCheckJson { check: (*check).to_owned(), text: message.to_string(), values: reason::values_to_json(message) }
 }
 
-fn blocker_to_json(blocker_to_json: &Blocker, now: MonotonicTime) -> BlockerJson {
+fn blocker_to_json(blocker: &Blocker, now: MonotonicTime) -> BlockerJson {
     BlockerJson {
-        check: blocker_to_json.check.to_owned(),
-        text: blocker_to_json.reason.to_string(),
-        values: reason::values_to_json(&blocker_to_json.reason),
-        unblock_text: blocker_to_json.unblock_condition.describe(now),
-        unblocked_by: (&blocker_to_json.unblock_condition).into(),
-        until: UnblockConditionJson::from_condition(&blocker_to_json.unblock_condition, now),
+        check: blocker.check.to_owned(),
+        text: blocker.reason.to_string(),
+        values: reason::values_to_json(&blocker.reason),
+        unblock_text: blocker.unblock_condition.describe(now),
+        unblocked_by: (&blocker.unblock_condition).into(),
+        until: UnblockConditionJson::from_condition(&blocker.unblock_condition, now),
     }
 }
 

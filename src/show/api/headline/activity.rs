@@ -14,8 +14,10 @@ use crate::api::{
 
 pub(super) fn describe_activity(context: TextContext<'_>, status: &ClusterStatus) -> String {
     if let Some(run) = &status.run {
-        let effect = run.effect.filter(|_| run.starts_at.is_some());
-        let effect = effect.map_or_else(String::new, |effect| format!(" {effect}"));
+        let effect = match run.effect {
+            Some(effect) if run.starts_at.is_some() => format!(" {effect}"),
+            _ => String::new(),
+        };
         return format!("{} on {} ({}) {}.{effect}", run.playbook, run.node, run.id, describe_phase(run));
     }
     if let Some(harm) = &status.harm {
@@ -102,7 +104,8 @@ pub(super) fn playbook_awaiting_recover(mode: OperatingMode, status: &ClusterSta
     let plans = blockers::ranked_plans(status, status.now.mono);
     let mut ready = plans.iter().filter(|plan| plan.would_run && !is_read_only(plan));
     let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
-    ready.next().filter(|plan| !runs_automatically && !plan.unproven).map(|plan| plan.playbook.clone())
+    let plan = ready.next()?;
+    if runs_automatically || plan.unproven { None } else { Some(plan.playbook.clone()) }
 }
 
 /// Describes the plan for a one-off check, which never acts: what `recover` would run, or the nearest playbook and its
@@ -124,7 +127,10 @@ pub(in crate::api) fn describe_check_activity(context: TextContext<'_>, status: 
 fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookPlanJson]) -> String {
     let Some(proposal) = &status.proposal else { return String::new() };
     let matching = plans.iter().find(|plan| plan.playbook == proposal.playbook && plan.node == proposal.node);
-    let label = matching.map_or_else(|| format!("{} on {}", proposal.playbook, proposal.node), format_plan);
+    let label = match matching {
+        Some(plan) => format_plan(plan),
+        None => format!("{} on {}", proposal.playbook, proposal.node),
+    };
     format!("waits for an operator to approve {label}: `defib approve {}`.", proposal.run)
 }
 
@@ -137,12 +143,13 @@ fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
         plan.blockers.iter().all(|blocker| [WHEN_CONDITION, AUTHORITY_GUARD].contains(&blocker.check.as_str()));
     let label = format_plan(plan);
     // Prefer a blocker that time alone does not clear: the end of a wait starts nothing while it remains.
-    let lasting_blocker = || {
-        plan.blockers
-            .iter()
-            .find(|blocker| blocker.unblocked_by != UnblockCategory::Time && blocker.check != AUTHORITY_GUARD)
-    };
-    match blocker.filter(|blocker| blocker.unblocked_by != UnblockCategory::Time).or_else(lasting_blocker).or(blocker) {
+    let lasting_blocker = plan
+        .blockers
+        .iter()
+        .find(|blocker| blocker.unblocked_by != UnblockCategory::Time && blocker.check != AUTHORITY_GUARD);
+    let is_lasting = blocker.is_some_and(|blocker| blocker.unblocked_by != UnblockCategory::Time);
+    let blocker = if is_lasting { blocker } else { lasting_blocker.or(blocker) };
+    match blocker {
         Some(blocker) if blocker.unblocked_by == UnblockCategory::Time => {
             // defib does not suggest an unproven playbook.
             let waive_hint =
@@ -180,8 +187,9 @@ fn format_plan(plan: &PlaybookPlanJson) -> String {
 fn format_plans<'a>(plans: impl Iterator<Item = &'a PlaybookPlanJson>) -> String {
     let by_playbook = group_by_key(plans.map(|plan| (plan.playbook.as_str(), plan)));
     let format_group = |(_, plans): (&str, Vec<&PlaybookPlanJson>)| {
-        let other_nodes = plans.iter().skip(1).map(|plan| format!(", {}", plan.node));
-        plans.first().map(|plan| format_plan(plan)).into_iter().chain(other_nodes).collect::<String>()
+        let Some((first, others)) = plans.split_first() else { return String::new() };
+        let other_nodes: String = others.iter().map(|plan| format!(", {}", plan.node)).collect();
+        format_plan(first) + &other_nodes
     };
     by_playbook.into_iter().map(format_group).collect::<Vec<_>>().join("; ")
 }

@@ -55,14 +55,17 @@ fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String>
     // A flapping worker finding still means that pods are affected.
     let workers =
         WORKER_IMPACTS.iter().find(|(rule, _)| status.findings.iter().any(|finding| finding.key.rule == *rule));
-    workers.map(|(_, pods)| (*pods).to_owned()).or_else(|| {
-        // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
-        let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
-        let lost = status.present_findings().filter(|finding| finding.class.is_failure() && is_machine(finding.layer));
-        let nodes: BTreeSet<&str> = lost.filter_map(|finding| finding.key.subject.node()).map(String::as_str).collect();
-        let is_relevant = !nodes.is_empty() && control_plane_impact(status, open).is_none();
-        is_relevant.then(|| format!("Only pods on {}, if any", Vec::from_iter(nodes).join(", ")))
-    })
+    if let Some((_, pods)) = workers {
+        return Some((*pods).to_owned());
+    }
+    // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
+    let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
+    let lost = status.present_findings().filter(|finding| finding.class.is_failure() && is_machine(finding.layer));
+    let nodes: BTreeSet<&str> = lost.filter_map(|finding| finding.key.subject.node()).map(String::as_str).collect();
+    if nodes.is_empty() || control_plane_impact(status, open).is_some() {
+        return None;
+    }
+    Some(format!("Only pods on {}, if any", Vec::from_iter(nodes).join(", ")))
 }
 
 /// Describes what the control plane fails to do, or returns `None` if it fully works.
@@ -75,6 +78,9 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
     let halted = has(OutageImpact::NoWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
     let fails_requests = |class| matches!(class, Severity::Outage | Severity::Degraded(NodeLoss::Api));
     let mut flapping = status.flapping_absent.iter().filter_map(|key| diagnosis::find_rule(key.rule));
+    let has_slow_apiserver = open
+        .iter()
+        .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
     Some(if no_api || no_quorum || no_vip && halted {
         "nothing new starts, what fails is not replaced, and kubectl does not work"
     } else if has(OutageImpact::NoWrites) {
@@ -91,10 +97,7 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
         "deployments and kubectl may fail at times"
     } else if open.iter().any(|rule| rule.has_tag(RuleTag::BypassVip)) {
         "clients cannot reach the VIP from defib's host, and perhaps from others"
-    } else if open
-        .iter()
-        .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow)
-    {
+    } else if has_slow_apiserver {
         "deployments and kubectl may be slow"
     } else {
         return None;

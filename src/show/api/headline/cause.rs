@@ -146,12 +146,15 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
 
 /// Returns how to check the nearest unknown finding that could explain the root cause, if there is one.
 fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
-    let in_scope = |unknown: &&UnknownCondition| {
-        unknown.key.subject.node().zip(root.subject.node()).is_none_or(|(unknown, root)| unknown == root)
+    let in_scope = |unknown: &&UnknownCondition| match (unknown.key.subject.node(), root.subject.node()) {
+        (Some(node), Some(root_node)) => node == root_node,
+        _ => true,
     };
     let could_explain = |unknown: &'_ UnknownCondition| {
-        let cause =
-            diagnosis::find_rule(unknown.key.rule).filter(|cause| cause.component != Component::ObserverNetwork)?;
+        let cause = diagnosis::find_rule(unknown.key.rule)?;
+        if cause.component == Component::ObserverNetwork {
+            return None;
+        }
         map::causal_link(cause, rule)?;
         Some((!is_early(&unknown.reason), std::cmp::Reverse(cause.component), how_to_check(unknown, cause)?))
     };
@@ -197,7 +200,8 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> String {
     let mut keys: Vec<&FindingKey> = keys.map(|finding| &finding.key).collect();
     let open = status.findings.iter().find(|finding| finding.key == *root);
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
-    let absence_note = match status.worst_incident().filter(|_| keys.is_empty() && open.is_none()) {
+    let absence_note = match status.worst_incident() {
+        _ if !keys.is_empty() || open.is_some() => "",
         Some(incident) if incident.open_count > 1 => " again and again, but not now",
         Some(_) => ". That has ended, but its effects last",
         None => "",
@@ -213,10 +217,14 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> String {
         keys.push(root);
     }
     // The evidence is from the root cause's node, which may not be the first in the list.
-    let node_prefix = root.subject.node().filter(|_| keys.first() != Some(&root)).map(|node| format!("{node}: "));
-    let evidence = open.map(|finding| finding.evidence(status.now)).filter(|text| !text.is_empty());
-    let evidence =
-        evidence.map(|text| format!(": {}{}{text}", describe_oom_kills(status, root), node_prefix.unwrap_or_default()));
+    let node_prefix = match root.subject.node() {
+        Some(node) if keys.first() != Some(&root) => format!("{node}: "),
+        _ => String::new(),
+    };
+    let evidence = match open.map(|finding| finding.evidence(status.now)) {
+        Some(text) if !text.is_empty() => format!(": {}{node_prefix}{text}", describe_oom_kills(status, root)),
+        _ => String::new(),
+    };
     let title = match status.route.ready.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule) == Some(OutageImpact::VipUnreachable) => {
@@ -224,7 +232,7 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> String {
         }
         _ => finding_title(&keys),
     };
-    title + absence_note + &evidence.unwrap_or_default() + &shared.unwrap_or_default()
+    title + absence_note + &evidence + &shared.unwrap_or_default()
 }
 
 /// Describes the OOM kills of a memory shortage. Precedes the metrics, which look harmless after a kill frees memory.
@@ -234,10 +242,10 @@ fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> String {
     let killed =
         status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    match has_component(root, Component::Memory)
-        && root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()))
-    {
-        true => format!("the kernel has killed the API server of {}; ", nodes.join(", ")),
-        false => String::new(),
+    let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
+    if has_component(root, Component::Memory) && killed_on_root_node {
+        format!("the kernel has killed the API server of {}; ", nodes.join(", "))
+    } else {
+        String::new()
     }
 }

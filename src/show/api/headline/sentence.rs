@@ -31,7 +31,10 @@ pub(super) fn describe_state(context: TextContext<'_>, state: HealthLevel, statu
             let unknown_outages = status.unknown.iter().filter(|unknown| unknown.class == Severity::Outage);
             // A probe that ran and failed says more than a probe that is not configured.
             let reason = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
-            let reason = reason.map_or_else(String::new, |unknown| format!(": {}", unknown.reason));
+            let reason = match reason {
+                Some(unknown) => format!(": {}", unknown.reason),
+                None => String::new(),
+            };
             format!("Whether people can use the cluster is not known{reason}.")
         }
         HealthLevel::Risk => format!("People can use the cluster.{unstable} {}.", describe_risks(status)),
@@ -59,7 +62,7 @@ fn monitoring_gaps(status: &ClusterStatus) -> String {
         (status.unknown.iter().any(hides_readiness), " NotReady is not monitored: defib may not list the nodes."),
         (status.unknown.iter().any(is_too_large), " The nodes are not monitored: their list is too large."),
     ];
-    gaps.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+    gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect()
 }
 
 /// What one more failure would mean, as far as that is known.
@@ -93,10 +96,11 @@ fn describe_outage(context: TextContext<'_>, status: &ClusterStatus) -> String {
     // Of two reasons for one impact, the higher component is closer to what users see.
     let mut open: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
     open.sort_by_key(|rule| Reverse(rule.component));
+    let mut impacts: Vec<_> = open.into_iter().filter_map(|rule| Some((rule.outage_impact()?, rule.name))).collect();
     // The loss of all API servers has no finding of its own.
-    let no_api = level::all_apiservers_down(status).then_some(((OutageImpact::NoApiServer, ""), ""));
-    let mut impacts: Vec<_> =
-        open.into_iter().filter_map(|rule| Some((rule.outage_impact()?, rule.name))).chain(no_api).collect();
+    if level::all_apiservers_down(status) {
+        impacts.push(((OutageImpact::NoApiServer, ""), ""));
+    }
     impacts.sort_by_key(|((impact, _), _)| *impact);
     let Some(&((impact, _), primary_rule)) = impacts.first() else {
         return finding_titles(status, HealthLevel::Outage).join("; ") + ".";
@@ -154,11 +158,10 @@ fn list_flapping(status: &ClusterStatus) -> String {
 fn describe_risks(status: &ClusterStatus) -> String {
     let by_finding = |finding: &'_ Finding| (finding.key.rule, status.flapping_absent.contains(&finding.key));
     let risks = group_by_key(ranked_risks(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
-    let first = risks.first().map_or_else(String::new, |((_, recurs), keys)| {
-        format!("At risk: {}{}", if *recurs { "again and again, " } else { "" }, finding_title(keys))
-    });
+    let Some(((_, recurs), keys)) = risks.first() else { return String::new() };
+    let first = format!("At risk: {}{}", if *recurs { "again and again, " } else { "" }, finding_title(keys));
     match risks.len() {
-        0 | 1 => first,
+        1 => first,
         2 => format!("{first}, and another risk"),
         count => format!("{first}, and {} other risks", count - 1),
     }

@@ -23,7 +23,7 @@ pub(super) fn build_next_steps(
     other_problems: &[Vec<&FindingKey>],
 ) -> Vec<String> {
     let target_node = status.run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
-    let steps_for = |key: &FindingKey| {
+    let steps_for = |key: &FindingKey| -> Vec<String> {
         let node = key.subject.node();
         if node.is_some() && node == target_node {
             return Vec::new();
@@ -34,34 +34,52 @@ pub(super) fn build_next_steps(
         };
         outstanding_steps(context, status, key).into_iter().map(with_node_prefix).collect()
     };
-    let announced = status.run.as_ref().is_some_and(|run| run.starts_at.is_some());
-    let wait = target_node.filter(|_| state != HealthLevel::Healthy).map(|node| match announced {
-        true => "Wait. Or prevent the repair: `defib pause --reason WHY`.".to_owned(),
-        false => format!("Wait: defib is working on {node}."),
-    });
-    let mut root_steps = root.map_or_else(Vec::new, steps_for).into_iter();
-    let first = root_steps.next();
-    let others = other_problems.iter().filter_map(|keys| steps_for(keys.first()?).into_iter().next());
-    let shared = status.shared_fault.as_ref().filter(|_| target_node.is_none()).map(|_| SHARED_CAUSE_STEP.to_owned());
+    let mut root_steps: Vec<String> = match root {
+        Some(root) => steps_for(root),
+        None => Vec::new(),
+    };
     // If the root cause has cleared, its remaining effects come first. Except for memory: a kill frees it only until
     // the next start.
     let component = root.and_then(|root| diagnosis::find_rule(root.rule)).map(|rule| rule.component);
-    let (first, deferred) = match component == Some(Component::Memory)
-        || status.findings.iter().any(|finding| Some(&finding.key) == root)
-    {
-        true => (first, None),
-        false => (None, first),
-    };
+    let is_root_open = status.findings.iter().any(|finding| Some(&finding.key) == root);
+    let root_comes_first = is_root_open || component == Some(Component::Memory);
     // The root's own step may name the playbook.
-    let names_playbook = first.as_ref().is_some_and(|step| step.contains("--playbook"));
-    let recover = playbook_awaiting_recover(context.mode, status).filter(|_| !names_playbook);
-    let recover = recover.map(|playbook| repair_step(&playbook, "In any mode, it asks first: `defib recover`"));
+    let names_playbook = root_comes_first && root_steps.first().is_some_and(|step| step.contains("--playbook"));
+
+    let mut steps: Vec<String> = Vec::new();
     // Nobody should change anything before they know whether the cluster fails.
-    let from_where = if status.self_isolated { "from another machine" } else { "for yourself" };
-    let verify_step =
-        (state == HealthLevel::Unknown).then(|| format!("See {from_where} whether the API works: {READYZ_COMMAND}."));
-    let lead = verify_step.into_iter().chain(wait.or_else(|| approval_step(status)).or(recover)).chain(shared);
-    lead.chain(first).chain(others).chain(deferred).chain(root_steps).collect()
+    if state == HealthLevel::Unknown {
+        let from_where = if status.self_isolated { "from another machine" } else { "for yourself" };
+        steps.push(format!("See {from_where} whether the API works: {READYZ_COMMAND}."));
+    }
+    if let Some(node) = target_node
+        && state != HealthLevel::Healthy
+    {
+        steps.push(wait_step(status, node));
+    } else if let Some(step) = approval_step(status) {
+        steps.push(step);
+    } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover(context.mode, status) {
+        steps.push(repair_step(&playbook, "In any mode, it asks first: `defib recover`"));
+    }
+    if status.shared_fault.is_some() && target_node.is_none() {
+        steps.push(SHARED_CAUSE_STEP.to_owned());
+    }
+    if root_comes_first && !root_steps.is_empty() {
+        steps.push(root_steps.remove(0));
+    }
+    steps.extend(other_problems.iter().filter_map(|keys| steps_for(keys.first()?).into_iter().next()));
+    steps.extend(root_steps);
+    steps
+}
+
+/// Returns the step for a node that a playbook is repairing, or is about to repair.
+fn wait_step(status: &ClusterStatus, node: &str) -> String {
+    let is_announced = status.run.as_ref().is_some_and(|run| run.starts_at.is_some());
+    if is_announced {
+        "Wait. Or prevent the repair: `defib pause --reason WHY`.".to_owned()
+    } else {
+        format!("Wait: defib is working on {node}.")
+    }
 }
 
 /// Returns the approval step for a proposed proven playbook. Unproven playbooks are never recommended.
@@ -69,7 +87,10 @@ fn approval_step(status: &ClusterStatus) -> Option<String> {
     let proposal = status.proposal.as_ref()?;
     let plans = blockers::ranked_plans(status, status.now.mono);
     let is_proven = plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.unproven);
-    is_proven.then(|| repair_step(&proposal.playbook, &format!("It waits for you: `defib approve {}`", proposal.run)))
+    if !is_proven {
+        return None;
+    }
+    Some(repair_step(&proposal.playbook, &format!("It waits for you: `defib approve {}`", proposal.run)))
 }
 
 /// Describes what a proven playbook does and how to start it. Only shipped playbooks are proven.
@@ -105,7 +126,7 @@ pub(in crate::api) fn outstanding_steps(
     let addresses = context.cluster.addresses.join(",");
     let worker_values = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule));
     // The values of a finding about the whole cluster are the same on every node.
-    let value_source = metrics.or(status.node_metrics.values().next().filter(|_| node.is_none()));
+    let value_source = if node.is_some() { metrics } else { status.node_metrics.values().next() };
     let configured = context.cluster.template_vars(node, &addresses);
     let vars = TemplateVars {
         vip_port: status.load_balancer_port.or(configured.vip_port),
