@@ -43,7 +43,7 @@ impl EtcdAccessFailures {
     pub fn last_failure_age(&self, node: &NodeName, now: MonotonicTime) -> Option<Duration> {
         let (since, until) = self.0.get(node)?;
         let age = now.since(*until);
-        (until.since(*since) >= MIN_FAILURE_DURATION && age < RETENTION).then_some(age)
+        if until.since(*since) >= MIN_FAILURE_DURATION && age < RETENTION { Some(age) } else { None }
     }
 }
 

@@ -55,7 +55,7 @@ pub struct PollOutput {
     pub cluster: ClusterId,
     /// To be written in one transaction, and answered by [`EngineEvent::BatchStored`].
     pub batch: Option<JournalBatch>,
-    /// Probes to send at once; answered by [`EngineEvent::Observed`] with a later `sent`.
+    /// Probes to send at once; answered by [`EngineEvent::Observed`] with a later `sent_at`.
     pub probes: Vec<(ProbeTarget, ProbeKind)>,
     /// Steps to start; answered by [`EngineEvent::StepEnded`].
     pub steps: Vec<StepPermit>,

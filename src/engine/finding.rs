@@ -1,6 +1,6 @@
 //! The types that make up a finding: a named condition, its node or cluster, and its evidence.
 //!
-//! `latch` decides when a finding opens and closes; `incident` and `check` decide what follows from it.
+//! `debounce` decides when a finding opens and closes; `incident` and `check` decide what follows from it.
 
 use std::fmt;
 use std::time::Duration;
@@ -196,13 +196,14 @@ impl RuleVerdict {
     /// Sets how long ago the condition last occurred, according to a log line. The onset is no later than that.
     pub fn with_last_occurrence(self, age: Duration) -> RuleVerdict {
         self.map_evidence(|evidence| {
-            (evidence.onset_age, evidence.acute_age) = (evidence.onset_age.max(age), Some(age))
+            evidence.onset_age = evidence.onset_age.max(age);
+            evidence.acute_age = Some(age);
         })
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
     pub fn with_severe(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.acute_age = value.then_some(Duration::ZERO).or(evidence.acute_age))
+        if value { self.map_evidence(|evidence| evidence.acute_age = Some(Duration::ZERO)) } else { self }
     }
 
     /// See [`CausalFlags::minor`].

@@ -47,7 +47,11 @@ impl FlapTracker {
         while self.starts.front().is_some_and(|first| now.since(*first) > FLAP_WINDOW) {
             self.starts.pop_front();
         }
-        self.open_since = (self.starts.len() >= FLAP_THRESHOLD).then(|| self.open_since.unwrap_or(now));
+        if self.starts.len() < FLAP_THRESHOLD {
+            self.open_since = None;
+        } else if self.open_since.is_none() {
+            self.open_since = Some(now);
+        }
     }
 
     /// Forgets the flaps that began before this time, and have ended.
@@ -91,8 +95,10 @@ impl RecurrenceTracker {
     /// Describes the recurrence count, or returns `None` below the threshold.
     pub(crate) fn describe(&self, now: MonotonicTime) -> Option<String> {
         let count = self.0.iter().filter(|at| now.since(**at) <= RECURRENCE_WINDOW).count();
-        (count >= RECURRENCE_THRESHOLD)
-            .then(|| format!("{count} times in {}, not now", HumanDuration(RECURRENCE_WINDOW)))
+        if count < RECURRENCE_THRESHOLD {
+            return None;
+        }
+        Some(format!("{count} times in {}, not now", HumanDuration(RECURRENCE_WINDOW)))
     }
 }
 

@@ -91,7 +91,7 @@ impl FleetEngine {
             let cluster = existing.or_else(|| self.retired.remove(id));
             let mut cluster =
                 cluster.unwrap_or_else(|| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, saved_at)));
-            let moved_at = (is_added || moved.contains(id)).then_some(now.mono);
+            let moved_at = if is_added || moved.contains(id) { Some(now.mono) } else { None };
             cluster.reconfigure(config.clone(), settings.mode, Arc::clone(&playbooks), moved_at);
             if is_added {
                 let health = ObserverHealth { timer_lag: self.timer_lag, pause_file: self.pause_file.clone() };
@@ -225,12 +225,14 @@ impl FleetEngine {
     /// Returns the network checks that were not probed recently. When a target stops responding, defib's own network
     /// may be down.
     fn due_network_checks(&mut self, now: ClockReading) -> Vec<(ProbeTarget, ProbeKind)> {
-        let checks = &self.network_checks;
-        let budget = &mut self.probe_budget;
-        let stale = checks.iter().filter(|(_, latest)| {
-            budget.try_acquire_if_stale(latest.as_ref().map(|observation| observation.sent_at), now.mono)
-        });
-        stale.map(|(address, _)| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary)).collect()
+        let mut due = Vec::new();
+        for (address, latest) in &self.network_checks {
+            let last_sent_at = latest.as_ref().map(|observation| observation.sent_at);
+            if self.probe_budget.try_acquire_if_stale(last_sent_at, now.mono) {
+                due.push((ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+            }
+        }
+        due
     }
 
     /// Returns what the evaluation of one cluster needs to know about all the others.
@@ -426,7 +428,7 @@ impl ReplyAggregator {
     }
 
     fn take(&mut self) -> Option<Vec<(u64, CommandReply)>> {
-        (!self.replies.is_empty()).then(|| std::mem::take(&mut self.replies))
+        if self.replies.is_empty() { None } else { Some(std::mem::take(&mut self.replies)) }
     }
 
     /// Holds replies back until every cluster has replied.
@@ -463,11 +465,13 @@ fn merge_replies(replies: Vec<CommandReply>) -> CommandReply {
             reply => return reply,
         }
     }
-    let join = |texts: Vec<String>| texts.join("; ");
-    match (refused.is_empty(), done.is_empty()) {
-        (false, _) => CommandReply::Refused(join(refused.into_iter().chain(done).collect())),
-        (true, false) => CommandReply::Done(join(done)),
-        (true, true) => CommandReply::NothingToDo(join(nothing)),
+    if !refused.is_empty() {
+        refused.extend(done);
+        CommandReply::Refused(refused.join("; "))
+    } else if !done.is_empty() {
+        CommandReply::Done(done.join("; "))
+    } else {
+        CommandReply::NothingToDo(nothing.join("; "))
     }
 }
 

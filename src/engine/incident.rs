@@ -142,12 +142,12 @@ impl IncidentTracker {
     /// Forgets all observations. The open incidents are kept as after a restart of defib.
     pub fn reset(&mut self) {
         let mut inherited = std::mem::take(&mut self.inherited);
-        inherited.extend(self.tracked.iter().filter(|tracked| tracked.is_open() && tracked.written.is_some()).map(
-            |tracked| {
+        for tracked in &self.tracked {
+            if tracked.is_open() && tracked.written.is_some() {
                 let Incident { id, root, findings, .. } = &tracked.current;
-                OpenIncident { id: id.clone(), root: root.clone(), findings: findings.clone() }
-            },
-        ));
+                inherited.push(OpenIncident { id: id.clone(), root: root.clone(), findings: findings.clone() });
+            }
+        }
         *self = IncidentTracker::restore(self.last_number, inherited);
     }
 
@@ -203,9 +203,8 @@ impl IncidentTracker {
         let findings = self.tracked.iter_mut().flat_map(|tracked| std::mem::take(&mut tracked.current.findings));
         let oom_kills: BTreeSet<FindingKey> = findings.filter(is_oom_kill).collect();
         let after_step = self.findings_after_step(graph, step, previous);
-        for group in
-            causal_groups_from(graph, |key| is_failure(key) || oom_kills.contains(key), |key| !after_step.contains(key))
-        {
+        let starts_group = |key: &FindingKey| is_failure(key) || oom_kills.contains(key);
+        for group in causal_groups_from(graph, starts_group, |key| !after_step.contains(key)) {
             self.assign_group(group, graph, None, (previous, now));
         }
         let run = step.map_or("", |step| step.run);
@@ -296,14 +295,15 @@ impl IncidentTracker {
                 open_count: tracked.current.open_count + 1,
                 ..tracked.current
             };
-            (tracked.written, tracked.dirty_since) = (None, None);
+            tracked.written = None;
+            tracked.dirty_since = None;
         }
         self.tracked.push(tracked);
         self.tracked.sort_by_key(|tracked| tracked.current.first_opened_at);
     }
 
-    /// Returns the records to write. `state` returns an incident's repair state. `may_persist` tells whether a finding
-    /// that is not open may still be present. `one_shot` is set for a one-shot check, which writes without delay.
+    /// Returns the records to write. `state_of` returns an incident's repair state. `may_persist` tells whether a
+    /// finding that is not open may still be present. `one_shot` is set for a one-shot check, which writes at once.
     pub fn take_records(
         &mut self,
         now: MonotonicTime,
@@ -315,14 +315,7 @@ impl IncidentTracker {
         self.write_inherited(&state_of, may_persist, &mut records);
         for tracked in self.tracked.iter_mut().filter(|tracked| tracked.current.state != IncidentState::Closed) {
             if tracked.current.findings.is_empty() {
-                // It was open, if only for a moment.
-                records.extend(
-                    tracked.written.is_none().then(|| incident_record(&tracked.current, tracked.opening_message())),
-                );
-                tracked.current.state = IncidentState::Closed;
-                records
-                    .push(incident_record(&tracked.current, format!("over after {}", tracked.describe_duration(now))));
-                (tracked.dirty_since, tracked.urgent) = (None, false);
+                tracked.close(now, &mut records);
                 continue;
             }
             tracked.current.state = state_of(&tracked.current.id, &tracked.current.findings);
@@ -331,21 +324,15 @@ impl IncidentTracker {
                 continue;
             }
             let since = *tracked.dirty_since.get_or_insert(now);
-            // An incident that was open before a restart of defib counts as new.
-            let state =
-                tracked.written.as_ref().map(|written| written.state).filter(|state| *state != IncidentState::Closed);
-            let state_changed = state.unwrap_or(IncidentState::Open) != tracked.current.state;
-            // During a repair, operators read the incident to see what the repair is for.
-            let is_repairing = matches!(tracked.current.state, IncidentState::Recovering | IncidentState::Verifying);
-            let root_changed =
-                is_repairing && tracked.written.as_ref().is_some_and(|written| written.root != tracked.current.root);
-            if one_shot || tracked.urgent || state_changed || root_changed || now.since(since) >= WRITE_DELAY {
-                let text = tracked
-                    .written
-                    .as_ref()
-                    .map_or_else(|| tracked.opening_message(), |written| describe_changes(written, &tracked.current));
+            if one_shot || tracked.needs_immediate_write() || now.since(since) >= WRITE_DELAY {
+                let text = match &tracked.written {
+                    Some(written) => describe_changes(written, &tracked.current),
+                    None => tracked.opening_message(),
+                };
                 records.push(incident_record(&tracked.current, text));
-                (tracked.written, tracked.dirty_since, tracked.urgent) = (Some(tracked.current.clone()), None, false);
+                tracked.written = Some(tracked.current.clone());
+                tracked.dirty_since = None;
+                tracked.urgent = false;
             }
         }
         records
@@ -416,6 +403,31 @@ impl TrackedIncident {
         self.current.state != IncidentState::Closed
     }
 
+    /// Closes the incident and appends its last records.
+    fn close(&mut self, now: MonotonicTime, records: &mut Vec<JournalRecord>) {
+        // It was open, if only for a moment.
+        if self.written.is_none() {
+            records.push(incident_record(&self.current, self.opening_message()));
+        }
+        self.current.state = IncidentState::Closed;
+        records.push(incident_record(&self.current, format!("over after {}", self.describe_duration(now))));
+        self.dirty_since = None;
+        self.urgent = false;
+    }
+
+    /// Whether the unwritten change must not wait for [`WRITE_DELAY`].
+    fn needs_immediate_write(&self) -> bool {
+        let written_state = match &self.written {
+            Some(written) if written.state != IncidentState::Closed => written.state,
+            // An incident that was open before a restart of defib counts as new.
+            _ => IncidentState::Open,
+        };
+        // During a repair, operators read the incident to see what the repair is for.
+        let is_repairing = matches!(self.current.state, IncidentState::Recovering | IncidentState::Verifying);
+        let root_changed = self.written.as_ref().is_some_and(|written| written.root != self.current.root);
+        self.urgent || written_state != self.current.state || (is_repairing && root_changed)
+    }
+
     /// Whether the incident is over, or its root is open.
     fn is_root_current(&self) -> bool {
         self.current.findings.is_empty() || self.current.findings.contains(&self.current.root)
@@ -454,23 +466,21 @@ impl TrackedIncident {
     /// Whether the root stays although the open findings would make `candidate` the root.
     fn keeps_root(&self, candidate: &FindingKey, graph: &FindingGraph, now: MonotonicTime) -> bool {
         let current = &self.current.root;
-        let Some(history) =
-            self.history.get(current).filter(|history| now.since(history.last_seen) <= RECURRENCE_WINDOW)
-        else {
+        let Some(history) = self.history.get(current) else { return false };
+        if now.since(history.last_seen) > RECURRENCE_WINDOW {
             return false;
+        }
+        let causes_candidate = || match (diagnosis::find_rule(current.rule), diagnosis::find_rule(candidate.rule)) {
+            (Some(current), Some(candidate)) => !current.class.is_failure() && map::can_cause(current, candidate),
+            _ => false,
         };
-        let causes_candidate = || match diagnosis::find_rule(current.rule).zip(diagnosis::find_rule(candidate.rule)) {
-            Some((current, candidate)) => !current.class.is_failure() && map::can_cause(current, candidate),
-            None => false,
-        };
-        let stays = match history.join_count >= RECURRENCE_THRESHOLD {
-            true => current.rule == candidate.rule || graph.intermittent.contains(candidate) || causes_candidate(),
-            false => {
-                !graph.contains_key(current)
-                    && is_failure(candidate)
-                    && graph.onset(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
-                    && causes_candidate()
-            }
+        let stays = if history.join_count >= RECURRENCE_THRESHOLD {
+            current.rule == candidate.rule || graph.intermittent.contains(candidate) || causes_candidate()
+        } else {
+            !graph.contains_key(current)
+                && is_failure(candidate)
+                && graph.onset(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
+                && causes_candidate()
         };
         stays && !graph.contradicted.contains_key(current)
     }
@@ -492,8 +502,11 @@ fn causal_groups_from(
         let mut group = BTreeSet::from([key.clone()]);
         let mut effects = vec![key];
         while let Some(effect) = effects.pop() {
-            let causes = graph.causes(effect).iter().filter(|cause| include(cause));
-            effects.extend(causes.filter(|cause| group.insert((*cause).clone())));
+            for cause in graph.causes(effect) {
+                if include(cause) && group.insert(cause.clone()) {
+                    effects.push(cause);
+                }
+            }
         }
         let (overlapping, disjoint): (Vec<_>, Vec<_>) =
             groups.into_iter().partition(|existing| !existing.is_disjoint(&group));

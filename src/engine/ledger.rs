@@ -6,6 +6,7 @@
 //! the wall clock, and a future timestamp counts as made at startup. A reservation can look older than it is only if
 //! the wall clock was set forward *and* defib's host rebooted. `journal` owns the file.
 
+mod budget;
 mod cpu_share;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use crate::action::{Action, ActionClass, RestartableService};
 use crate::finding::FindingSubject;
 use crate::limit::{DisruptionLimits, PlaybookLimits, RateLimit};
 use crate::observation::{ClusterId, NodeName};
-use crate::reason::{MessageValue, ReasonMessage, reason};
+use crate::reason::{ReasonMessage, reason};
 use crate::record::{RunOutcome, StepOutcome};
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
@@ -211,7 +212,7 @@ pub struct LimitUsage {
     pub playbook: String,
     /// A node, or the cluster as a whole.
     pub subject: FindingSubject,
-    /// Runs within the window. This exceeds `of` only if an operator ignored the limit.
+    /// Runs within the window. This exceeds `max_runs` only if an operator ignored the limit.
     pub used: u32,
     /// How many runs it allows.
     pub max_runs: u32,
@@ -303,21 +304,22 @@ impl ActionLedger {
     /// Records the outcome of a run's mutating step.
     pub(crate) fn record_outcome(&mut self, run: &str, outcome: &StepOutcome) {
         let Some(row) = self.entries.iter_mut().rev().find(|row| row.reservation.run == run) else { return };
-        (row.has_outcome, row.reservation.changed_nothing) = (true, outcome.changed_nothing());
-        match outcome {
-            StepOutcome::Unknown(_) => {
-                row.reservation.unconfirmed_restart.iter_mut().for_each(|restart| restart.awaited = false)
-            }
-            _ => row.reservation.unconfirmed_restart = None,
+        row.has_outcome = true;
+        row.reservation.changed_nothing = outcome.changed_nothing();
+        if !matches!(outcome, StepOutcome::Unknown(_)) {
+            row.reservation.unconfirmed_restart = None;
+        } else if let Some(restart) = &mut row.reservation.unconfirmed_restart {
+            restart.awaited = false;
         }
     }
 
     /// Records that the cluster was paused, so an operator may be working on it.
     pub(crate) fn record_pause(&mut self) {
-        self.entries
-            .iter_mut()
-            .filter_map(|row| row.reservation.unconfirmed_restart.as_mut())
-            .for_each(|restart| restart.paused = true);
+        for row in &mut self.entries {
+            if let Some(restart) = &mut row.reservation.unconfirmed_restart {
+                restart.paused = true;
+            }
+        }
     }
 
     /// Returns the newest action on a node, if it is a service restart whose outcome is unknown and no longer awaited.
@@ -336,8 +338,10 @@ impl ActionLedger {
             .filter(on_node)
             .filter(|row| !row.reservation.playbook.starts_with(REPAIR_PREFIX));
         let newest = rows.min_by_key(|row| row.age.as_of(now))?;
-        let UnconfirmedRestart { service, paused, .. } =
-            newest.reservation.unconfirmed_restart.filter(|restart| !restart.awaited)?;
+        let UnconfirmedRestart { service, paused, awaited } = newest.reservation.unconfirmed_restart?;
+        if awaited {
+            return None;
+        }
         Some(InterruptedRestart { run: &newest.reservation.run, service, age: newest.age.as_of(now), paused })
     }
 
@@ -348,10 +352,11 @@ impl ActionLedger {
 
     /// Stores the effect of a run.
     pub fn record_effect(&mut self, run: &str, effect: RunEffect) {
-        self.entries
-            .iter_mut()
-            .filter(|row| row.reservation.run == run)
-            .for_each(|row| row.reservation.effect = effect);
+        for row in &mut self.entries {
+            if row.reservation.run == run {
+                row.reservation.effect = effect;
+            }
+        }
     }
 
     /// How long ago a playbook's newest run without success on this node was reserved. `None` if that was long ago, or
@@ -370,7 +375,7 @@ impl ActionLedger {
         };
         let failed = self.entries.iter().filter(matches).filter(|row| row.reservation.effect == RunEffect::Ineffective);
         let ages = failed.map(|row| row.age.as_of(now)).filter(|age| ack_age.is_none_or(|ack_age| *age < ack_age));
-        ages.min().filter(|age| *age < INEFFECTIVE_RUN_BACKOFF)
+        ages.filter(|age| *age < INEFFECTIVE_RUN_BACKOFF).min()
     }
 
     /// Returns the run that delays a playbook on this node, and the remaining wait. That run used the same playbook or
@@ -399,7 +404,7 @@ impl ActionLedger {
                 .acks
                 .get(&(row.reservation.playbook.clone(), row.reservation.node.clone()))
                 .map(|ack| ack.as_of(now));
-            acked.is_none_or(|acked| age < acked).then(|| INEFFECTIVE_RUN_BACKOFF.checked_sub(age)).flatten()
+            if acked.is_some_and(|acked| acked <= age) { None } else { INEFFECTIVE_RUN_BACKOFF.checked_sub(age) }
         };
         let waits = self
             .entries
@@ -471,82 +476,6 @@ impl ActionLedger {
         run_ages_within(disruptive, LONGEST_WINDOW, now).into_iter()
     }
 
-    /// Checks whether the limits allow one more run.
-    pub fn check_budget(&self, request: &BudgetRequest<'_>, now: ClockReading) -> BudgetStatus {
-        let BudgetRequest { cluster, node, playbook, limits, step, disruption_limits: caps, fleet_usage } = *request;
-        let on_node = |row: &&LedgerEntry| row.reservation.node == *node;
-        let of_playbook = |row: &&LedgerEntry| row.reservation.playbook == playbook;
-        let rows = || self.entries.iter().filter(|row| row.reservation.cluster == *cluster);
-
-        let node_window = self.window(rows().filter(on_node).filter(of_playbook), limits.per_node, now);
-        let cluster_window = self.window(rows().filter(of_playbook), limits.per_cluster, now);
-        let node_rows = rows().filter(on_node).filter(|row| of_playbook(row) || !row.reservation.raises_cpu_share());
-        let last = node_rows.map(|row| row.age.as_of(now)).min();
-        let cooldown = last.and_then(|age| limits.cooldown.checked_sub(age)).filter(|left| !left.is_zero());
-        let disrupts = step.is_some_and(|step| step.class() >= ActionClass::Disruptive);
-        let disruptive = || rows().filter(|row| row.reservation.class >= ActionClass::Disruptive);
-        let spacing = disruptive().map(|row| row.age.as_of(now)).min().filter(|_| disrupts);
-        let spacing = spacing.and_then(|age| DISRUPTION_SPACING.checked_sub(age)).filter(|left| !left.is_zero());
-
-        let machine_window = self.window(disruptive().filter(on_node), caps.per_node, now);
-        let fleet_window =
-            SlidingWindow { used: fleet_usage.runs, limit: caps.per_fleet, full_for: fleet_usage.full_for };
-        let runs = [(&node_window, node), (&cluster_window, cluster)];
-        let all_clusters = "all clusters".to_owned();
-        let machines = [(&machine_window, node), (&fleet_window, &all_clusters)].into_iter().filter(|_| disrupts);
-        let describe = |(window, scope): (&SlidingWindow, &String)| window.describe(scope);
-        let is_full = |(window, _): &(&SlidingWindow, &String)| window.full_for.is_some();
-        let full_runs = runs.into_iter().filter(is_full).map(describe);
-        let full_machines = machines.clone().filter(is_full).map(describe);
-        let caps = [machine_window.full_for, fleet_usage.full_for].into_iter().flatten().filter(|_| disrupts);
-        let exhausted = self.is_exhausted(cluster, node, playbook, now);
-        let mut blockers: Vec<ReasonMessage> =
-            full_runs.map(|usage| reason!("limit reached: {said}", said = usage)).collect();
-        blockers
-            .extend(full_machines.map(|usage| reason!("limit reached for taking nodes down: {said}", said = usage)));
-        if cooldown.is_some() {
-            blockers.push(reason!("{node} is in cooldown after its last repair", node));
-        }
-        if spacing.is_some() {
-            blockers.push(reason!(
-                "defib waits {spacing} after it rebooted a node, or started, resumed or reset a VM",
-                spacing = DISRUPTION_SPACING
-            ));
-        }
-        if exhausted {
-            let times = EXHAUSTION_RUNS;
-            let within = EXHAUSTION_WINDOW;
-            blockers.push(reason!(
-                "it ran {times} times on {node} within {within} without a lasting cure",
-                times,
-                node,
-                within
-            ));
-        }
-        let step = step.map(Action::to_string);
-        let ineffective = self.ineffective_run_backoff(cluster, node, playbook, step.as_deref(), now);
-        if let Some((Reservation { run, node, effect: ended, .. }, _)) = ineffective {
-            blockers.push(if *ended == RunEffect::Recurred {
-                reason!("the fault on {node} returned after run {run}, so this playbook waits on all nodes", node, run)
-            } else {
-                reason!("run {run} did not help on {node}, so this playbook waits on the other nodes", run, node)
-            });
-        }
-        let used = MessageValue::Reasons(", ", runs.into_iter().map(describe).collect());
-        let reason = match (blockers.is_empty(), disrupts) {
-            (false, _) => reason!("{blocks}", blocks = blockers),
-            (true, false) => reason!("{used}", used),
-            (true, true) => {
-                let machines = MessageValue::Reasons(", ", machines.map(describe).collect());
-                reason!("{used}; taking nodes down: {machines}", used, machines)
-            }
-        };
-        let ineffective = ineffective.map(|(_, left)| left);
-        let waits = [node_window.full_for, cluster_window.full_for, cooldown, spacing, ineffective];
-        let retry_after = waits.into_iter().flatten().chain(caps).max();
-        BudgetStatus { reason, retry_after, exhausted }
-    }
-
     /// Every window of a playbook's limits in a cluster: the cluster's first, then each node's.
     pub(crate) fn limit_usages(
         &self,
@@ -567,7 +496,7 @@ impl ActionLedger {
             used: u32::try_from(window.used).unwrap_or(u32::MAX),
             max_runs: window.limit.count,
             window: window.limit.window,
-            available_at: window.full_for.filter(|_| window.limit.count > 0).map(|wait| now.mono + wait),
+            available_at: if window.limit.count == 0 { None } else { window.full_for.map(|wait| now.mono + wait) },
             exhausted,
         };
         let cluster_usage = to_usage(FindingSubject::Cluster, self.window(rows(), limits.per_cluster, now), false);

@@ -50,7 +50,7 @@ impl MaintenanceWindow {
             let (begins_ms, _) = self.local_to_utc(from_ms);
             let (_, ends_ms) = self.local_to_utc(from_ms + ms(self.length));
             let is_active = self.days.get(weekday).copied().unwrap_or(false) && (begins_ms..ends_ms).contains(&now_ms);
-            is_active.then(|| Duration::from_millis(ends_ms.abs_diff(now_ms)))
+            if is_active { Some(Duration::from_millis(ends_ms.abs_diff(now_ms))) } else { None }
         })
     }
 
@@ -67,7 +67,8 @@ impl MaintenanceWindow {
     /// clock jumps over it, they are the jump, and the instant that it would be without the jump. So no window is
     /// skipped or split.
     fn local_to_utc(&self, local_ms: i64) -> (i64, i64) {
-        let [before, after] = [-DAY_MS, DAY_MS].map(|delta_ms| local_ms - self.offset_ms(local_ms + delta_ms));
+        let before = local_ms - self.offset_ms(local_ms - DAY_MS);
+        let after = local_ms - self.offset_ms(local_ms + DAY_MS);
         match [before, after].map(|at| at + self.offset_ms(at) == local_ms) {
             [true, true] => (before, after),
             [true, false] => (before, before),

@@ -40,8 +40,10 @@ impl MemberLivenessTracker {
             Some(state) => state,
             None => self.0.entry(node.clone()).or_default(),
         };
-        let since =
-            |condition: bool, since: Option<MonotonicTime>| condition.then(|| since.unwrap_or(observation.sent_at));
+        // Keeps the start time of a condition while it holds.
+        let since = |holds: bool, previous: Option<MonotonicTime>| {
+            if holds { Some(previous.unwrap_or(observation.sent_at)) } else { None }
+        };
         match (observation.kind, &observation.outcome) {
             (ProbeKind::EtcdStatus, ProbeOutcome::Unhealthy(failure)) => {
                 // No response, but the preceding handshake completed.

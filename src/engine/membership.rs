@@ -79,10 +79,8 @@ impl EtcdMembership {
     fn detect_rollback(&mut self, node: &NodeName, report: MemberReport) {
         let is_other_cluster =
             |old: &MemberReport| old.cluster_id != report.cluster_id && old.cluster_id != 0 && report.cluster_id != 0;
-        if let Some(old) = self
-            .reports
-            .get(node)
-            .filter(|old| is_other_cluster(old) || report.index + MAX_INDEX_REGRESSION < old.index)
+        if let Some(old) = self.reports.get(node)
+            && (is_other_cluster(old) || report.index + MAX_INDEX_REGRESSION < old.index)
         {
             self.rollbacks.insert(node.clone(), (*old, report.at));
         }

@@ -46,7 +46,7 @@ impl PodStartFailures {
     pub fn get(&self, node: &NodeName, now: MonotonicTime) -> Option<(&PodStartFailure, Duration)> {
         let (failure, read_at) = self.0.get(node)?;
         let age = failure.age + now.since(*read_at);
-        (age <= failure.kind.validity()).then_some((failure, age))
+        if age <= failure.kind.validity() { Some((failure, age)) } else { None }
     }
 }
 

@@ -91,8 +91,12 @@ impl<'a> ProbeLookup<'a> {
 
     /// Returns why this probe has no facts: nothing is known, or the target failed.
     pub fn no_facts_reason(self, probe: ProbeKind) -> UnknownReason {
-        let failed = || self.failure().cloned().map(|failure| UnknownReason::Failed { probe, failure });
-        let unexpected = || UnknownReason::MissingData(probe, reason!("answered with something else"));
-        self.unknown_reason(probe).or_else(failed).unwrap_or_else(unexpected)
+        if let Some(reason) = self.unknown_reason(probe) {
+            return reason;
+        }
+        match self.failure() {
+            Some(failure) => UnknownReason::Failed { probe, failure: failure.clone() },
+            None => UnknownReason::MissingData(probe, reason!("answered with something else")),
+        }
     }
 }

@@ -20,27 +20,32 @@ pub fn histogram_quantile(q: f64, earlier: &HistogramSample, later: &HistogramSa
     let Some(index) = finite.iter().position(|&(_, count)| count >= rank) else { return Some(highest) };
     let &(end, count) = finite.get(index)?;
     let below = index.checked_sub(1).and_then(|index| finite.get(index));
-    let Some(&(start, before)) = below else {
-        // The first bucket begins at zero, unless it ends below zero. For `q` = 0 an empty first bucket gives no
-        // number.
-        return Some(if end <= 0.0 { end } else { end * (rank / count) }).filter(|value| value.is_finite());
+    let value = match below {
+        Some(&(start, before)) => start + (end - start) * ((rank - before) / (count - before)),
+        // The first bucket begins at zero, unless it ends below zero.
+        None if end <= 0.0 => end,
+        None => end * (rank / count),
     };
-    Some(start + (end - start) * ((rank - before) / (count - before))).filter(|value| value.is_finite())
+    // For `q` = 0 an empty first bucket gives no number.
+    if value.is_finite() { Some(value) } else { None }
 }
 
 /// The increase of each bucket's count. It never falls from one bucket to the next.
 fn bucket_increases(earlier: &HistogramSample, later: &HistogramSample) -> Option<Vec<(f64, f64)>> {
-    let is_compatible = |(a, b): (&(f64, f64), &(f64, f64))| a.0 == b.0 && b.1 >= a.1;
-    let pairs = || earlier.buckets.iter().zip(&later.buckets);
-    if earlier.buckets.len() != later.buckets.len() || !pairs().all(is_compatible) {
+    if earlier.buckets.len() != later.buckets.len() {
         return None;
     }
+    let mut increases = Vec::with_capacity(later.buckets.len());
     let mut running_max = 0.0_f64;
-    let bucket_increase = |(a, b): (&(f64, f64), &(f64, f64))| {
-        running_max = running_max.max(b.1 - a.1);
-        (b.0, running_max)
-    };
-    Some(pairs().map(bucket_increase).collect())
+    for (&(earlier_bound, earlier_count), &(bound, count)) in earlier.buckets.iter().zip(&later.buckets) {
+        let is_compatible = earlier_bound == bound && count >= earlier_count;
+        if !is_compatible {
+            return None;
+        }
+        running_max = running_max.max(count - earlier_count);
+        increases.push((bound, running_max));
+    }
+    Some(increases)
 }
 
 #[cfg(test)]

@@ -236,13 +236,13 @@ impl ToMessageValue for Vec<ReasonMessage> {
 /// Creates a [`ReasonMessage`] from a template and its named values: `reason!("{node} booted {age} ago", node, age =
 /// up)`. Compiles only if the template and the values have the same names.
 macro_rules! reason {
-    ($words:literal $(, $name:ident $(= $value:expr)?)* $(,)?) => {{
+    ($template:literal $(, $name:ident $(= $value:expr)?)* $(,)?) => {{
         // `format_args!` rejects a value that the template does not name. `uses_only_names` rejects a name without a
         // value.
-        const _: () = assert!($crate::reason::uses_only_names($words, &[$(stringify!($name)),*]));
-        let _ = || format_args!($words $(, $name = "")*).to_string();
+        const _: () = assert!($crate::reason::uses_only_names($template, &[$(stringify!($name)),*]));
+        let _ = || format_args!($template $(, $name = "")*).to_string();
         $crate::reason::ReasonMessage::new(
-            $words,
+            $template,
             vec![$((stringify!($name), $crate::reason::reason!(@value $name $(= $value)?))),*],
         )
     }};

@@ -28,6 +28,7 @@ use crate::reason::{ReasonMessage, reason};
 const MAX_RESTART_AGE: Duration = Duration::from_secs(15 * 60);
 /// Talos responds to a start request immediately.
 const START_DEADLINE: Duration = Duration::from_secs(30);
+
 /// Builds the playbook that starts the service which `restart` left stopped.
 pub(crate) fn build_playbook(restart: &InterruptedRestart<'_>) -> Playbook {
     let rule = &kubelet_left_stopped::RULE;
@@ -71,13 +72,14 @@ fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &context.view;
     let node = context.target_node;
     let run = context.playbook.repairs.as_deref().unwrap_or_default();
-    let Some(restart) =
-        context.ledger.interrupted_restart(view.cluster, node, context.now).filter(|restart| restart.run == run)
-    else {
-        return OWN_RESTART_CHECK.block(
-            reason!("{run} is not the last thing that defib did on {node}", run, node),
-            UnblockCondition::OperatorChange,
-        );
+    let restart = match context.ledger.interrupted_restart(view.cluster, node, context.now) {
+        Some(restart) if restart.run == run => restart,
+        _ => {
+            return OWN_RESTART_CHECK.block(
+                reason!("{run} is not the last thing that defib did on {node}", run, node),
+                UnblockCondition::OperatorChange,
+            );
+        }
     };
     let age = restart.age;
     if restart.age > MAX_RESTART_AGE {
@@ -97,6 +99,13 @@ fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             UnblockCondition::OperatorChange,
         );
     }
+    check_machine_undisturbed(context, run, age)
+}
+
+/// Passes if the machine has not booted since the restart `run`, which is `age` old, and is not rebooting or upgrading.
+fn check_machine_undisturbed(context: &CheckContext<'_>, run: &str, age: Duration) -> Result<ReasonMessage, Blocker> {
+    let view = &context.view;
+    let node = context.target_node;
     match view.uptime(node) {
         None => {
             let cause = view.unknown_reason(node, ProbeKind::TalosMachine);
@@ -105,7 +114,7 @@ fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 UnblockCondition::FreshProbe(ProbeKind::TalosMachine),
             );
         }
-        Some(uptime) if uptime <= restart.age => {
+        Some(uptime) if uptime <= age => {
             return OWN_RESTART_CHECK.block(
                 reason!("{node} booted {up} ago, after {run}", node, up = uptime, run),
                 UnblockCondition::OperatorChange,
@@ -156,6 +165,7 @@ mod tests {
     use crate::time::{ClockReading, MonotonicTime, UnixMs};
     use crate::view::{ClusterView, FleetContext};
 
+    const PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::TalosServices, ProbeKind::TalosMachine];
     const NOW: ClockReading = ClockReading { mono: MonotonicTime(100_000_000), wall: UnixMs(900_000_000) };
 
     fn ago(seconds: u64) -> UnixMs {
@@ -178,18 +188,8 @@ mod tests {
         }
     }
 
-    /// Returns whether the kubelet counts as left stopped by R-7, and the result of the repair's own check.
-    fn evaluate_repair(
-        reservations: Vec<Reservation>,
-        state: &str,
-        ran_ago_s: u64,
-        uptime_s: u64,
-    ) -> (bool, Result<(), String>) {
-        let cluster = "prod".to_owned();
-        let node = "cp1".to_owned();
-        let sources = [ProbeKind::TalosServices, ProbeKind::TalosMachine];
-        let settings =
-            ClusterSettings { nodes: vec![node.clone()], enabled_probes: sources.into(), ..ClusterSettings::default() };
+    /// Returns a store with the kubelet and the uptime of cp1.
+    fn observe_kubelet(state: &str, ran_ago_s: u64, uptime_s: u64) -> ObservationStore {
         let mut store = ObservationStore::default();
         let ran_at = Some(ago(ran_ago_s));
         let kubelet = TalosService {
@@ -204,8 +204,8 @@ mod tests {
         let boot_time_s = ago(uptime_s).0.unsigned_abs() / 1_000;
         let machine = TalosMachine { boot_time_s, ..TalosMachine::default() };
         let facts = [ProbeData::TalosServices(services), ProbeData::TalosMachine(Box::new(machine))];
-        for (kind, facts) in sources.into_iter().zip(facts) {
-            let target = ProbeTarget::Node(cluster.clone(), node.clone());
+        for (kind, facts) in PROBE_KINDS.into_iter().zip(facts) {
+            let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
             let at = NOW.mono;
             store.observe(Observation {
                 target,
@@ -216,6 +216,24 @@ mod tests {
                 outcome: ProbeOutcome::Healthy(facts),
             });
         }
+        store
+    }
+
+    /// Returns whether the kubelet counts as left stopped by R-7, and the result of the repair's own check.
+    fn evaluate_repair(
+        reservations: Vec<Reservation>,
+        state: &str,
+        ran_ago_s: u64,
+        uptime_s: u64,
+    ) -> (bool, Result<(), String>) {
+        let cluster = "prod".to_owned();
+        let node = "cp1".to_owned();
+        let settings = ClusterSettings {
+            nodes: vec![node.clone()],
+            enabled_probes: PROBE_KINDS.into(),
+            ..ClusterSettings::default()
+        };
+        let store = observe_kubelet(state, ran_ago_s, uptime_s);
         let ledger = ActionLedger::open(reservations, &[], NOW);
         let view = ClusterView {
             cluster: &cluster,

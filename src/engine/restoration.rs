@@ -131,7 +131,10 @@ fn incomparable_reason(
     let cluster_ids: BTreeSet<u64> =
         voters.iter().filter_map(|node| last_report(node)).map(|report| report.cluster_id).collect();
     let cluster_ids: Vec<String> = cluster_ids.iter().filter(|id| **id != 0).map(|id| format!("{id:x}")).collect();
-    (cluster_ids.len() > 1).then(|| format!("the members belong to different clusters: {}", cluster_ids.join(", ")))
+    if cluster_ids.len() > 1 {
+        return Some(format!("the members belong to different clusters: {}", cluster_ids.join(", ")));
+    }
+    None
 }
 
 /// Returns `best` unless a member that responds neither to defib nor to the member with the best copy may still be
@@ -161,6 +164,6 @@ fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Resu
     };
     let node = &newer.node;
     let ago = HumanDuration(view.wall.since(reported_at));
-    let comparison = index(best).map_or_else(String::new, |index| format!(" against {index} of {}", best.node));
+    let comparison = index(best).map(|index| format!(" against {index} of {}", best.node)).unwrap_or_default();
     Err(format!("the data of {node} cannot be read, and was newer {ago} ago: index {newer_index}{comparison}"))
 }

@@ -1,6 +1,6 @@
 //! The route to the API servers: through the VIP, or direct while the VIP is down.
 //!
-//! The route is chosen in `cluster` and used by the binary's `lifeline` module.
+//! The route is chosen in `cluster` and used by `api_fallback`.
 
 use std::time::Duration;
 

@@ -56,7 +56,10 @@ impl ProbeSchedule {
 
     /// Returns a probe whose round is due, if there is one, and sets its next round.
     pub fn take_due(&mut self, now: MonotonicTime) -> Option<usize> {
-        let (_, index) = *self.queue.first().filter(|(due, _)| *due <= now)?;
+        let (due, index) = *self.queue.first()?;
+        if due > now {
+            return None;
+        }
         let interval = self.intervals[index];
         let jitter = self.random_duration(interval / JITTER_DIVISOR);
         self.reschedule(index, now + interval.saturating_sub(jitter));

@@ -266,19 +266,30 @@ impl ClusterStatus {
     /// Returns since when the present findings show an outage, if they do. Losing the API server on every node also
     /// counts as an outage. While defib's own network is down, its failed probes say nothing about the cluster.
     pub fn outage_evidence_since(&self) -> Option<UnixMs> {
-        let of_class = |class| self.present_findings().filter(move |finding| finding.class == class);
-        let api_lost_since = |node: &NodeName| {
-            let node_findings =
-                of_class(Severity::Degraded(NodeLoss::Api)).filter(|finding| finding.key.subject.node() == Some(node));
-            node_findings.map(|finding| finding.since).min()
-        };
-        let latest = |since: Option<UnixMs>, node| Some(since.max(Some(api_lost_since(node)?)));
-        let all_lost_since = self.node_metrics.keys().try_fold(None, latest).flatten();
-        of_class(Severity::Outage)
-            .map(|finding| finding.since)
-            .chain(all_lost_since)
-            .min()
-            .filter(|_| !self.self_isolated)
+        if self.self_isolated {
+            return None;
+        }
+        let outages = self.present_findings().filter(|finding| finding.class == Severity::Outage);
+        let mut starts: Vec<UnixMs> = outages.map(|finding| finding.since).collect();
+        if let Some(since) = self.all_apiservers_lost_since() {
+            starts.push(since);
+        }
+        starts.into_iter().min()
+    }
+
+    /// Returns when the last node lost its API server, or `None` if some node still has one.
+    fn all_apiservers_lost_since(&self) -> Option<UnixMs> {
+        let mut latest: Option<UnixMs> = None;
+        for node in self.node_metrics.keys() {
+            let lost_since = self
+                .present_findings()
+                .filter(|finding| finding.class == Severity::Degraded(NodeLoss::Api))
+                .filter(|finding| finding.key.subject.node() == Some(node))
+                .map(|finding| finding.since)
+                .min()?;
+            latest = latest.max(Some(lost_since));
+        }
+        latest
     }
 
     /// Whether the configuration has a credential for probing this layer.
@@ -295,11 +306,10 @@ impl ClusterStatus {
     /// the one whose findings reach the highest layer, then the oldest.
     pub fn worst_incident(&self) -> Option<&Incident> {
         let severity = |incident: &Incident| {
-            let findings = self.findings.iter().filter(|finding| incident.findings.contains(&finding.key));
-            let findings = findings.filter(|finding| !self.flapping_absent.contains(&finding.key));
-            findings.fold((false, false), |(outage, observed), finding| {
-                (outage || finding.class == Severity::Outage, observed || finding.last_seen.is_none())
-            })
+            let findings = || self.present_findings().filter(|finding| incident.findings.contains(&finding.key));
+            let has_outage = findings().any(|finding| finding.class == Severity::Outage);
+            let is_observed = findings().any(|finding| finding.last_seen.is_none());
+            (has_outage, is_observed)
         };
         let highest_layer = |incident: &Incident| {
             let layer = |key: &FindingKey| crate::diagnosis::find_rule(key.rule).map(|rule| rule.layer());

@@ -43,26 +43,26 @@ pub enum FaultScope {
     VipHolder,
 }
 
-macro_rules! parts {
-    ($($part:ident $name:literal, $layer:ident, $reach:ident $(, $need:ident [$($used:ident),+])*;)+) => {
+macro_rules! components {
+    ($($component:ident $name:literal, $layer:ident, $scope:ident $(, $kind:ident [$($dependency:ident),+])*;)+) => {
         /// The components, from the lowest layer up. Among otherwise equal findings, the lowest is the root cause.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Component {
-            $(#[doc = $name] $part,)+
+            $(#[doc = $name] $component,)+
         }
 
         /// Every component, in the order of [`Component`].
         pub static COMPONENTS: &[ComponentSpec] = &[$(ComponentSpec {
-            component: Component::$part,
+            component: Component::$component,
             name: $name,
             layer: StackLayer::$layer,
-            fault_scope: FaultScope::$reach,
-            dependencies: &[$((DependencyKind::$need, &[$(Component::$used),+])),*],
+            fault_scope: FaultScope::$scope,
+            dependencies: &[$((DependencyKind::$kind, &[$(Component::$dependency),+])),*],
         }),+];
     };
 }
 
-parts! {
+components! {
     ObserverNetwork "defib's network", Observer, AnyNode;
     ObserverHost "defib's host and files", Observer, AnyNode;
     Host "the host", Host, AnyNode;
@@ -104,25 +104,25 @@ parts! {
     Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, Leases];
 }
 
-/// Transitive closure of the `Always` dependencies, indexed by dependent, then by dependency.
-static TRANSITIVE_DEPENDENCIES: LazyLock<Vec<Vec<bool>>> = LazyLock::new(|| {
-    let closure_of = |dependent: &ComponentSpec| {
-        let mut needed = vec![false; COMPONENTS.len()];
-        let mut pending = vec![dependent.component];
-        while let Some(component) = pending.pop() {
-            let transitive = component
-                .spec()
-                .dependencies
-                .iter()
-                .filter(|(kind, _)| *kind == DependencyKind::Transitive)
-                .flat_map(|(_, components)| *components);
-            pending
-                .extend(transitive.filter(|dependency| !std::mem::replace(&mut needed[**dependency as usize], true)));
+/// The closure of the [`DependencyKind::Transitive`] dependencies, indexed by dependent, then by dependency.
+static TRANSITIVE_DEPENDENCIES: LazyLock<Vec<Vec<bool>>> =
+    LazyLock::new(|| COMPONENTS.iter().map(transitive_closure).collect());
+
+/// Returns, for each component, whether `dependent` depends on it transitively.
+fn transitive_closure(dependent: &ComponentSpec) -> Vec<bool> {
+    let mut needed = vec![false; COMPONENTS.len()];
+    let mut pending = vec![dependent.component];
+    while let Some(component) = pending.pop() {
+        let transitive = component.spec().dependencies.iter().filter(|(kind, _)| *kind == DependencyKind::Transitive);
+        for &dependency in transitive.flat_map(|(_, components)| *components) {
+            if !needed[dependency as usize] {
+                needed[dependency as usize] = true;
+                pending.push(dependency);
+            }
         }
-        needed
-    };
-    COMPONENTS.iter().map(closure_of).collect()
-});
+    }
+    needed
+}
 
 impl Component {
     /// Returns this component's entry in the causal map.
@@ -318,11 +318,11 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
         (FailureMode::Slow, FailureMode::Exited) => effect.layer() >= StackLayer::Apiserver,
         (FailureMode::Exhausted | FailureMode::Slow, _) => true,
         _ => {
-            return (direct || TRANSITIVE_DEPENDENCIES[effect.component as usize][cause.component as usize])
-                .then_some(CausalLink::Always);
+            let depends = direct || TRANSITIVE_DEPENDENCIES[effect.component as usize][cause.component as usize];
+            return if depends { Some(CausalLink::Always) } else { None };
         }
     };
-    (direct && likely).then_some(CausalLink::IfRecent)
+    if direct && likely { Some(CausalLink::IfRecent) } else { None }
 }
 
 /// Returns the rules that can explain `effect`, from the lowest layer up.
@@ -338,11 +338,11 @@ pub(crate) fn can_cause(cause: &DiagnosisRule, effect: &'static DiagnosisRule) -
         if causal_link(cause, current).is_some() {
             return true;
         }
-        let unvisited = possible_causes(current)
-            .map(|(rule, _)| rule)
-            .filter(|rule| reached.iter().all(|known| known.name != rule.name));
-        let unvisited: Vec<_> = unvisited.collect();
-        reached.extend(unvisited);
+        for (rule, _) in possible_causes(current) {
+            if reached.iter().all(|known| known.name != rule.name) {
+                reached.push(rule);
+            }
+        }
         next += 1;
     }
     false

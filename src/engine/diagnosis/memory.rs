@@ -56,15 +56,21 @@ impl<'a> MemoryAdvice<'a> {
             format!("{} → {}", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
         let Some(kill) = self.kill else { return change };
         let victim = [MemoryConsumer { name: kill.process.clone(), bytes: kill.rss_bytes, score_adj: 0 }];
-        let table = kill.report.as_ref().filter(|report| !report.top_consumers.is_empty());
-        let (users, used) = table.map_or((&victim[..], 0), |report| (&report.top_consumers[..], report.used_bytes));
+        let (consumers, used) = match &kill.report {
+            Some(report) if !report.top_consumers.is_empty() => (&report.top_consumers[..], report.used_bytes),
+            _ => (&victim[..], 0),
+        };
         let is_significant = |bytes: u64| bytes > self.current_bytes / 40;
-        let listed = || users.iter().filter(|user| is_significant(user.bytes)).take(MAX_LISTED_PROCESSES);
-        let others = listed().fold(used, |rest, user| rest.saturating_sub(user.bytes));
-        let entries = listed().map(|user| (display_name(&user.name), user.bytes));
-        let entries = entries.chain(is_significant(others).then(|| ("others".to_owned(), others)));
-        let entries: Vec<String> =
-            entries.map(|(name, bytes)| format!("{name} {}", format_number(bytes, in_gib))).collect();
+        let describe = |name: &str, bytes: u64| format!("{name} {}", format_number(bytes, in_gib));
+        let mut entries = Vec::new();
+        let mut others = used;
+        for consumer in consumers.iter().filter(|consumer| is_significant(consumer.bytes)).take(MAX_LISTED_PROCESSES) {
+            entries.push(describe(&display_name(&consumer.name), consumer.bytes));
+            others = others.saturating_sub(consumer.bytes);
+        }
+        if is_significant(others) {
+            entries.push(describe("others", others));
+        }
         if entries.is_empty() { change } else { format!("{change}: {}", entries.join(", ")) }
     }
 
@@ -88,13 +94,16 @@ pub fn format_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
     let Some(limit) = reached_pod_limit(kill) else {
         return format!("Give {node} more memory, {}", MemoryAdvice::new(Some(kill), total_bytes).summary());
     };
-    let [from, to] = [limit, raised_limit(limit)].map(|bytes| format_size(bytes, limit >= GIB_DISPLAY_MIN));
+    let in_gib = limit >= GIB_DISPLAY_MIN;
+    let from = format_size(limit, in_gib);
+    let to = format_size(raised_limit(limit), in_gib);
     format!("Raise the memory limit of {} on {node}, {from} → {to}", display_name(&kill.process))
 }
 
 /// The limit of the killed process's pod, if the pod reached it.
 pub fn reached_pod_limit(kill: &OomKill) -> Option<u64> {
-    kill.report.as_ref().filter(|report| report.scope == OomScope::Pod)?.limit_bytes
+    let report = kill.report.as_ref()?;
+    if report.scope == OomScope::Pod { report.limit_bytes } else { None }
 }
 
 fn raised_limit(bytes: u64) -> u64 {
@@ -108,10 +117,10 @@ pub(crate) fn relevant_oom_kills<'a>(view: &ClusterView<'a>, node: &NodeName) ->
     if let Some(history) = view.store.memory.get(node) {
         kills.retain(|(kill, age)| {
             let size_at_kill = reported_machine_size(kill).or_else(|| history.size_at(*age, view.now));
-            !history
-                .size()
-                .zip(size_at_kill)
-                .is_some_and(|(current_size, size_at_kill)| is_larger(current_size, size_at_kill))
+            match (history.size(), size_at_kill) {
+                (Some(current_size), Some(size_at_kill)) => !is_larger(current_size, size_at_kill),
+                _ => true,
+            }
         });
     }
     Some(kills)
@@ -119,7 +128,8 @@ pub(crate) fn relevant_oom_kills<'a>(view: &ClusterView<'a>, node: &NodeName) ->
 
 /// Returns the machine's size according to the kernel's OOM report.
 fn reported_machine_size(kill: &OomKill) -> Option<u64> {
-    kill.report.as_ref().filter(|report| report.scope == OomScope::Machine)?.limit_bytes
+    let report = kill.report.as_ref()?;
+    if report.scope == OomScope::Machine { report.limit_bytes } else { None }
 }
 
 /// Whether the killed process is essential to the control plane.
@@ -140,36 +150,47 @@ pub(crate) fn placeholder_values(view: &ClusterView<'_>, node: &NodeName, within
     // The process table of a small cgroup does not show the machine's memory consumers.
     let is_machine_wide = |report: &OomReport| report.scope != OomScope::Pod && report.limit_bytes >= Some(total / 2);
     let other_kill = || recent_kills().find(|kill| kill.report.as_ref().is_some_and(is_machine_wide));
-    let limit = critical_kill.filter(|kill| kill.process == APISERVER).and_then(reached_pod_limit);
-    let advice = MemoryAdvice::new(critical_kill.filter(|_| limit.is_none()).or_else(other_kill), total);
+    let limit = match critical_kill {
+        Some(kill) if kill.process == APISERVER => reached_pod_limit(kill),
+        _ => None,
+    };
+    let sizing_kill = if critical_kill.is_some() && limit.is_none() { critical_kill } else { other_kill() };
+    let advice = MemoryAdvice::new(sizing_kill, total);
     let spare = total / 100 * SPARE_PERCENT;
     let is_short = view.get::<TalosMachine>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
     let was_enlarged = critical_kill.is_none() && history.is_some_and(|history| history.was_enlarged(view.now));
     let suffices = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
-    let see_users = advice.kill.map(|_| (place::SEE_CONSUMERS, String::new()));
-    let kill_note =
-        advice.kill.map_or("", |_| ". That much was in use at the last kill. Without more, the kills go on");
-    let entries = [
+    let kill_note = if advice.kill.is_some() {
+        ". That much was in use at the last kill. Without more, the kills go on"
+    } else {
+        ""
+    };
+    let mut entries = vec![
         (place::MEMORY_SUMMARY, format!(", {}{kill_note}", advice.summary())),
         (place::MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
         (place::MEMORY_REQUEST, empty_if(limit.is_some(), format_quantity(advice.request_bytes()))),
         (place::MEMORY_LIMIT, limit.map(raised_limit).map(format_quantity).unwrap_or_default()),
     ];
-    place::collect_values(entries.into_iter().chain(see_users))
+    if advice.kill.is_some() {
+        entries.push((place::SEE_CONSUMERS, String::new()));
+    }
+    place::collect_values(entries)
 }
 
 /// Describes what grew on a node in the hour that ended `ago`, as a sentence suffix. Empty if nothing grew by a
 /// twentieth of the machine's size.
 pub(crate) fn describe_growth(view: &ClusterView<'_>, node: &NodeName, ago: Duration) -> String {
-    let Some((history, size)) = view.store.memory.get(node).and_then(|history| Some((history, history.size()?))) else {
-        return String::new();
-    };
+    let Some(history) = view.store.memory.get(node) else { return String::new() };
+    let Some(size) = history.size() else { return String::new() };
     let trends: [(&str, &MemoryTrend); 3] =
         [("the memory in use", &history.used), (ETCD, &history.etcd), ("etcd's database", &history.database)];
-    let growths = trends.into_iter().filter_map(|(label, trend)| Some((label, trend.growth_before(ago, view.now)?)));
     let mut text = String::new();
-    for (label, growth) in growths.filter(|(_, growth)| growth.to - growth.from > size / 20) {
+    for (label, trend) in trends {
+        let Some(growth) = trend.growth_before(ago, view.now) else { continue };
+        if growth.to - growth.from <= size / 20 {
+            continue;
+        }
         let minutes = HumanDuration(Duration::from_secs(growth.period.as_secs().div_ceil(60).max(1) * 60));
         let prefix =
             if text.is_empty() { format!("; in the {minutes} before, {label} grew") } else { format!(", {label}") };
@@ -207,10 +228,12 @@ pub(crate) fn display_name(process: &str) -> String {
 
 /// Returns the machine's configured size. The kernel reserves up to 4 % and 128 MiB of it, and reports the rest.
 fn nominal_size(total: u64) -> u64 {
-    let upper_bound = total.saturating_add(total / 25 + 128 * MIB);
-    let round_size = (28..=34).rev().map(|bits| round_up(total, 1 << bits)).find(|size| *size <= upper_bound);
     // A kernel's total is hardly ever a whole number of MiB; a container's limit is.
-    round_size.filter(|_| total >= GIB_DISPLAY_MIN || !total.is_multiple_of(MIB)).unwrap_or(total)
+    if total < GIB_DISPLAY_MIN && total.is_multiple_of(MIB) {
+        return total;
+    }
+    let upper_bound = total.saturating_add(total / 25 + 128 * MIB);
+    (28..=34).rev().map(|bits| round_up(total, 1 << bits)).find(|size| *size <= upper_bound).unwrap_or(total)
 }
 
 fn round_up(bytes: u64, step: u64) -> u64 {

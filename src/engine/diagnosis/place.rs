@@ -149,7 +149,10 @@ impl TemplateVars<'_> {
     /// Returns the text with every placeholder substituted.
     pub fn render(&self, text: &str) -> String {
         // Talos cannot find a node by defib's name for it.
-        let address_fallback = self.node.map_or_else(|| "ADDRESS".to_owned(), |node| format!("ADDRESS-OF-{node}"));
+        let address_fallback = match self.node {
+            Some(node) => format!("ADDRESS-OF-{node}"),
+            None => "ADDRESS".to_owned(),
+        };
         let placeholders = [
             ("{node}", TemplateValue::Name(self.node), "NODE"),
             ("{address}", TemplateValue::Address(self.address), &address_fallback),
@@ -163,28 +166,16 @@ impl TemplateVars<'_> {
             ("{vm}", TemplateValue::Number(self.vm), "VMID"),
             ("{neighbour}", TemplateValue::Number(self.neighbour), "VMID"),
         ];
-        let text = text
+        let mut text = text
             .replace(PRIORITISE, "qm set {vm} --cpuunits 1024")
             .replace("{prioritise-defib}", &self.prioritise_defib_command());
-        let computed = PLACEHOLDERS
-            .iter()
-            .map(|computed| (computed.token, TemplateValue::Name(self.value(*computed)), computed.fallback));
-        let text = placeholders.into_iter().chain(computed).fold(text, |text, (name, value, fallback)| match value {
-            _ if !text.contains(name) => text,
-            TemplateValue::Address(Some(address)) if address.contains(':') => {
-                let bare = address.trim_matches(['[', ']']);
-                // A shell treats brackets as a glob pattern.
-                let quote = |text: String, port| {
-                    text.replace(&format!(" https://{name}:{port}"), &format!(" 'https://[{bare}]:{port}'"))
-                };
-                let text = ["{port}", "{vip-port}"].into_iter().fold(text, quote);
-                text.replace(&format!("//{name}"), &format!("//[{bare}]")).replace(name, bare)
-            }
-            TemplateValue::Address(known) | TemplateValue::Name(known) => text.replace(name, known.unwrap_or(fallback)),
-            TemplateValue::Number(known) => {
-                text.replace(name, &known.map_or_else(|| fallback.to_owned(), |number| number.to_string()))
-            }
-        });
+        for (name, value, fallback) in placeholders {
+            text = substitute(text, name, value, fallback);
+        }
+        for placeholder in PLACEHOLDERS {
+            let value = TemplateValue::Name(self.value(*placeholder));
+            text = substitute(text, placeholder.token, value, placeholder.fallback);
+        }
         let port = |port: Option<u16>| port.unwrap_or(DEFAULT_PORT).to_string();
         text.replace("{port}", &port(self.port)).replace("{vip-port}", &port(self.vip_port))
     }
@@ -198,6 +189,29 @@ impl TemplateVars<'_> {
             Some(DefibLocation::Host) => "systemctl set-property defib.service CPUWeight=1000".to_owned(),
         }
     }
+}
+
+/// Replaces the placeholder `name` with its value, or with `fallback` if the value is unknown.
+fn substitute(text: String, name: &str, value: TemplateValue<'_>, fallback: &str) -> String {
+    if !text.contains(name) {
+        return text;
+    }
+    match value {
+        TemplateValue::Address(Some(address)) if address.contains(':') => substitute_ipv6(text, name, address),
+        TemplateValue::Address(known) | TemplateValue::Name(known) => text.replace(name, known.unwrap_or(fallback)),
+        TemplateValue::Number(Some(number)) => text.replace(name, &number.to_string()),
+        TemplateValue::Number(None) => text.replace(name, fallback),
+    }
+}
+
+/// Replaces the placeholder `name` with an IPv6 address, which has brackets only in a URL.
+fn substitute_ipv6(mut text: String, name: &str, address: &str) -> String {
+    let bare = address.trim_matches(['[', ']']);
+    // A shell treats brackets as a glob pattern.
+    for port in ["{port}", "{vip-port}"] {
+        text = text.replace(&format!(" https://{name}:{port}"), &format!(" 'https://[{bare}]:{port}'"));
+    }
+    text.replace(&format!("//{name}"), &format!("//[{bare}]")).replace(name, bare)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::threshold::Threshold;
 use crate::view::ClusterView;
 
-/// One condition: an entry in [`super::ALL`], defined in its own file.
+/// One condition: an entry in [`super::ALL_RULES`], defined in its own file.
 #[derive(Debug)]
 pub struct DiagnosisRule {
     /// The public name, in kebab-case.
@@ -107,7 +107,8 @@ impl DiagnosisRule {
 
     /// Renders the title for the first node, and appends the other nodes.
     pub fn render_title(&self, nodes: &[&str]) -> String {
-        let (first, others) = nodes.split_first().map_or((None, nodes), |(first, others)| (Some(*first), others));
+        let first = nodes.first().copied();
+        let others = nodes.get(1..).unwrap_or_default();
         let title = TemplateVars { node: first, ..TemplateVars::default() }.render(self.title);
         if others.is_empty() { title } else { format!("{title} (also {})", others.join(", ")) }
     }

@@ -69,7 +69,7 @@ impl NodeServer {
         let is_direct = !matches!(lookup, ProbeLookup::NotConfigured)
             && !lookup.is_listening()
             && (self.credential == "talos" || !lookup.is_via_talos());
-        is_direct.then_some(lookup)
+        if is_direct { Some(lookup) } else { None }
     }
 
     /// Returns the message with which this node's server rejects defib's credential. A connection reset may overtake
@@ -99,9 +99,10 @@ impl NodeServer {
 
     /// Returns a suffix such as ` (port 2379)`, or an empty string if the port is unknown.
     pub(crate) fn port_suffix(&self, view: &ClusterView<'_>) -> String {
-        self.client_credential(view)
-            .and_then(|credential| credential.port)
-            .map_or_else(String::new, |port| format!(" (port {port})"))
+        match self.client_credential(view).and_then(|credential| credential.port) {
+            Some(port) => format!(" (port {port})"),
+            None => String::new(),
+        }
     }
 
     /// The nodes whose certificate has expired; none while defib's own clock may be wrong.
@@ -128,7 +129,7 @@ impl NodeServer {
         let expiry = self.client_credential(view)?.ca_not_after?;
         // If no server is trusted any more, the CA may have been replaced long ago.
         let in_use = view.nodes().iter().any(|node| self.direct_lookup(view, node).is_some_and(ProbeLookup::is_alive));
-        (in_use && expiry.0 <= view.wall.0).then(|| view.wall.since(expiry))
+        if in_use && expiry.0 <= view.wall.0 { Some(view.wall.since(expiry)) } else { None }
     }
 }
 
@@ -172,12 +173,12 @@ pub(crate) fn detect_wrong_clock(view: &ClusterView<'_>) -> Option<String> {
             }
         }
     }
-    let issued_separately = expiries
-        .iter()
-        .max()
-        .zip(expiries.iter().min())
-        .is_some_and(|(last, first)| last.since(*first) > SAME_ISSUE_WINDOW);
-    (servers.len() > 1 && (not_yet_valid || issued_separately)).then(|| Vec::from_iter(servers).join(", "))
+    let issued_separately = match (expiries.iter().min(), expiries.iter().max()) {
+        (Some(first), Some(last)) => last.since(*first) > SAME_ISSUE_WINDOW,
+        _ => false,
+    };
+    let is_clock_wrong = servers.len() > 1 && (not_yet_valid || issued_separately);
+    if is_clock_wrong { Some(Vec::from_iter(servers).join(", ")) } else { None }
 }
 
 /// Whether any server responded, even if it rejects defib or is not trusted.

@@ -15,6 +15,7 @@ pub(super) const RENEW_ALL_CERTS: &str =
 pub(super) const RENEW_NODE_CERTS: &str =
     "Renew it on {node}, as root: `kubeadm certs renew all`. If the CA has expired, too, replace the CA first.";
 pub(super) const RESTART_CONTROL_PLANE: &str = "Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
+/// Applies with or without Talos.
 pub(super) const USE_NODE_ADDRESS: &str =
     "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.";
 pub(super) const FIND_VIP_HOLDER: &str =

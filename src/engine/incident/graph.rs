@@ -140,36 +140,16 @@ impl FindingGraph {
             .filter(|cause| !self.contradicted.contains_key(cause.key) && cause.explains(effect))
             .collect();
         if effect.key.subject == FindingSubject::Cluster {
-            let nodes_of = |selected: &mut dyn Iterator<Item = &CausalNode<'a>>| -> BTreeSet<&'a NodeName> {
-                selected.filter_map(|finding| finding.key.subject.node()).collect()
-            };
-            let unhealthy = nodes_of(&mut causes.iter().copied());
-            let lost = nodes_of(
-                &mut findings
-                    .iter()
-                    .filter(|entry| entry.rule.component <= Component::Machine && entry.rule.class.is_failure()),
-            );
-            let non_members = nodes_of(&mut findings.iter().filter(|entry| entry.rule.has_tag(RuleTag::NotEtcdMember)));
-            let reaches =
-                |cause: &CausalNode<'_>, node: &NodeName| match (effect.rule.component.spec().fault_scope, topology) {
-                    // A node that is not a member does not affect the quorum.
-                    _ if effect.rule.component == Component::EtcdQuorum && non_members.contains(node) => false,
-                    _ if cause.rule.component == effect.rule.component || cause.affects_all_nodes(effect) => true,
-                    (FaultScope::AnyNode, _) => true,
-                    (FaultScope::Majority, _) => unhealthy.len() * 2 > topology.node_count,
-                    (FaultScope::VipHolder, ClusterTopology { blamed_vip_holder: Some(holder), .. }) => node == holder,
-                    // The VIP can return on any node, so its cause is whatever keeps the running machines from taking it.
-                    (FaultScope::VipHolder, _) => !lost.contains(node) || lost.len() == topology.node_count,
-                };
-            causes.retain(|cause| cause.key.subject.node().is_none_or(|node| reaches(cause, node)));
+            retain_cluster_wide_causes(&mut causes, effect, findings, topology);
         }
         // A contradicted finding is also explained by the fault that hides its state.
-        let hidden_by =
-            self.contradicted.get(effect.key).and_then(Option::as_ref).filter(|_| effect.rule.class.is_failure());
-        let hiding = findings
-            .iter()
-            .find(|entry| hidden_by == Some(entry.key) && causes.iter().all(|known| known.key != entry.key));
-        causes.extend(hiding);
+        if let Some(Some(hidden_by)) = self.contradicted.get(effect.key)
+            && effect.rule.class.is_failure()
+            && causes.iter().all(|known| known.key != hidden_by)
+            && let Some(hiding) = findings.iter().find(|entry| entry.key == hidden_by)
+        {
+            causes.push(hiding);
+        }
         causes
     }
 
@@ -189,8 +169,11 @@ impl FindingGraph {
         let mut reached = BTreeSet::from([cause]);
         let mut pending = vec![cause];
         while let Some(cause) = pending.pop() {
-            let effects = self.links.iter().filter(|(_, (_, causes))| causes.contains(cause));
-            pending.extend(effects.map(|(effect, _)| effect).filter(|effect| reached.insert(effect)));
+            for (effect, (_, causes)) in &self.links {
+                if causes.contains(cause) && reached.insert(effect) {
+                    pending.push(effect);
+                }
+            }
         }
         reached
             .iter()
@@ -211,4 +194,42 @@ impl std::ops::Deref for FindingGraph {
     fn deref(&self) -> &Self::Target {
         &self.open_since
     }
+}
+
+/// Drops the node findings among `causes` that do not reach far enough to explain the cluster finding `effect`.
+fn retain_cluster_wide_causes(
+    causes: &mut Vec<&CausalNode<'_>>,
+    effect: &CausalNode<'_>,
+    findings: &[CausalNode<'_>],
+    topology: ClusterTopology<'_>,
+) {
+    let unhealthy_count = causes.iter().filter_map(|cause| cause.key.subject.node()).collect::<BTreeSet<_>>().len();
+    let mut lost = BTreeSet::new();
+    let mut non_members = BTreeSet::new();
+    for finding in findings {
+        let Some(node) = finding.key.subject.node() else { continue };
+        if finding.rule.component <= Component::Machine && finding.rule.class.is_failure() {
+            lost.insert(node);
+        }
+        if finding.rule.has_tag(RuleTag::NotEtcdMember) {
+            non_members.insert(node);
+        }
+    }
+    causes.retain(|cause| {
+        let Some(node) = cause.key.subject.node() else { return true };
+        // A node that is not a member does not affect the quorum.
+        if effect.rule.component == Component::EtcdQuorum && non_members.contains(node) {
+            return false;
+        }
+        if cause.rule.component == effect.rule.component || cause.affects_all_nodes(effect) {
+            return true;
+        }
+        match (effect.rule.component.spec().fault_scope, topology.blamed_vip_holder) {
+            (FaultScope::AnyNode, _) => true,
+            (FaultScope::Majority, _) => unhealthy_count * 2 > topology.node_count,
+            (FaultScope::VipHolder, Some(holder)) => node == holder,
+            // The VIP can return on any node, so its cause is whatever keeps the running machines from taking it.
+            (FaultScope::VipHolder, None) => !lost.contains(node) || lost.len() == topology.node_count,
+        }
+    });
 }

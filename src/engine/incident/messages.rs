@@ -10,6 +10,9 @@ use crate::time::{HumanDuration, MonotonicTime};
 impl Incident {
     /// Returns a text such as `again, the 12th time in 7m`, or `None` for the first occurrence.
     pub fn describe_recurrence(&self) -> Option<String> {
+        if self.open_count <= 1 {
+            return None;
+        }
         let suffix = match (self.open_count % 10, self.open_count % 100) {
             (_, 11..=13) => "th",
             (1, _) => "st",
@@ -18,25 +21,30 @@ impl Incident {
             _ => "th",
         };
         let within = HumanDuration(self.opened_at.since(self.first_opened_at));
-        (self.open_count > 1).then(|| format!("again, the {}{suffix} time in {within}", self.open_count))
+        Some(format!("again, the {}{suffix} time in {within}", self.open_count))
     }
 }
 
 impl TrackedIncident {
     /// Returns the first message after the incident opened.
     pub(super) fn opening_message(&self) -> String {
-        let again = self.current.describe_recurrence().map_or_else(String::new, |again| format!("{again}: "));
-        let after = self.after_run.as_ref().map_or_else(String::new, |run| format!("new after a step of {run}: "));
+        let prefix = match (self.current.describe_recurrence(), &self.after_run) {
+            (Some(again), _) => format!("{again}: "),
+            (None, Some(run)) => format!("new after a step of {run}: "),
+            (None, None) => String::new(),
+        };
         let others = join_keys(self.current.findings.iter().filter(|key| **key != self.current.root));
         let also = if others.is_empty() { others } else { format!("; also {others}") };
-        format!("{}root {}{also}", if again.is_empty() { after } else { again }, self.current.root)
+        format!("{}root {}{also}", prefix, self.current.root)
     }
 
     /// Returns the record that this incident was merged into incident `id`.
     pub(super) fn merge_record(&self, id: &str, now: MonotonicTime) -> Option<JournalRecord> {
+        if !self.is_open() || self.written.is_none() {
+            return None;
+        }
         let closed = Incident { findings: BTreeSet::new(), state: IncidentState::Closed, ..self.current.clone() };
-        let written = self.is_open() && self.written.is_some();
-        written.then(|| incident_record(&closed, format!("part of {id} after {}", self.describe_duration(now))))
+        Some(incident_record(&closed, format!("part of {id} after {}", self.describe_duration(now))))
     }
 
     pub(super) fn describe_duration(&self, now: MonotonicTime) -> String {
@@ -75,12 +83,11 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
     // The root was named above.
     let new = join_keys(current.findings.difference(&previous.findings).filter(|key| **key != current.root));
     let gone = join_keys(previous.findings.difference(&current.findings));
-    parts.extend(
-        [("new", new), ("gone", gone)]
-            .into_iter()
-            .filter(|(_, keys)| !keys.is_empty())
-            .map(|(label, keys)| format!("{label}: {keys}")),
-    );
+    for (label, keys) in [("new", new), ("gone", gone)] {
+        if !keys.is_empty() {
+            parts.push(format!("{label}: {keys}"));
+        }
+    }
     parts.join("; ")
 }
 

@@ -1,6 +1,6 @@
 //! Changes made to a cluster, and the facts that only serve to detect them.
 //!
-//! A change opens no finding and starts no action. `world` detects changes; the code that displays one decides whether
+//! A change opens no finding and starts no action. `store` detects changes; the code that displays one decides whether
 //! it is a suspect.
 
 use std::time::Duration;
@@ -85,7 +85,7 @@ pub struct NewWorkloads {
     pub names: Vec<String>,
     /// How many more there are.
     pub more: u64,
-    /// None of them existed this long before the observation's `sent`.
+    /// None of them existed this long before the observation's `sent_at`.
     pub within: Duration,
 }
 

@@ -8,7 +8,7 @@ pub struct ContainerExit {
     pub cause: ExitCause,
     /// The line that names the cause, bounded by the probe; empty if no line does.
     pub log_line: String,
-    /// How long before the observation's `sent` the last line was written, by the machine's clock.
+    /// How long before the observation's `sent_at` the last line was written, by the machine's clock.
     pub age: Duration,
 }
 

@@ -134,7 +134,10 @@ impl HypervisorHost {
 #[expect(clippy::cast_precision_loss, reason = "a ratio in percent")]
 fn percent(part: Option<u64>, whole: Option<u64>) -> Option<f64> {
     let part = part?;
-    let whole = whole.filter(|whole| *whole > 0)?;
+    let whole = whole?;
+    if whole == 0 {
+        return None;
+    }
     Some(part as f64 * 100.0 / whole as f64)
 }
 
@@ -215,11 +218,13 @@ impl VirtualMachine {
 
     /// Returns the operations that are in progress on the VM.
     pub fn active_operations(&self) -> impl Iterator<Item = VmActivity<'_>> {
-        let is_settled = |name: &&String| HA_IDLE_STATES.contains(&name.as_str());
         let state = if let VmState::Busy(name) = &self.state { Some(VmActivity::Qemu(name)) } else { None };
         let lock = self.lock.as_deref().map(VmActivity::Lock);
         let task = self.task.as_deref().map(VmActivity::Task);
-        let manager = self.ha_state.as_ref().filter(|name| !is_settled(name)).map(|name| VmActivity::HaManager(name));
+        let manager = match self.ha_state.as_deref() {
+            Some(name) if !HA_IDLE_STATES.contains(&name) => Some(VmActivity::HaManager(name)),
+            _ => None,
+        };
         [lock, task, manager, state].into_iter().flatten()
     }
 

@@ -87,13 +87,13 @@ pub enum ProbeRequirement {
 
 macro_rules! probes {
     ($(#[doc = $asks:literal] $kind:ident { $($field:ident: $value:expr),+ $(,)? })+) => {
-        /// The kinds from_data probe, in the order in which `check` lists them.
+        /// The kinds of probe, in the order in which `check` lists them.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ProbeKind {
             $(#[doc = $asks] $kind,)+
         }
 
-        /// Every kind from_data probe, in the order from_data [`ProbeKind`].
+        /// Every kind of probe, in the order of [`ProbeKind`].
         pub static PROBES: &[ProbeSpec] =
             &[$(ProbeSpec { kind: ProbeKind::$kind, asks: $asks, $($field: $value),+ }),+];
 

@@ -10,7 +10,7 @@ pub struct PodStartFailure {
     pub kind: PodStartProblem,
     /// The log message, bounded by the probe.
     pub message: String,
-    /// How long before the observation's `sent` it was last logged.
+    /// How long before the observation's `sent_at` it was last logged.
     pub age: Duration,
 }
 
@@ -64,7 +64,7 @@ pub struct DiskError {
     pub device: String,
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
     pub line: String,
-    /// How long before the observation's `sent` it was written, by the machine's clock.
+    /// How long before the observation's `sent_at` it was written, by the machine's clock.
     pub age: Duration,
     /// The error stays until somebody repairs it: the filesystem was shut down, or the kernel gave up the disk.
     pub persistent: bool,
@@ -77,7 +77,7 @@ pub struct KernelStall {
     pub kind: StallKind,
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
     pub line: String,
-    /// How long before the observation's `sent` it was written, by the machine's clock.
+    /// How long before the observation's `sent_at` it was written, by the machine's clock.
     pub age: Duration,
 }
 

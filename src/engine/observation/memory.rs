@@ -9,7 +9,7 @@ pub struct OomKill {
     pub process: String,
     /// The memory that it used; 0 if the log does not say.
     pub rss_bytes: u64,
-    /// How long before the observation's `sent` it was killed, by the machine's clock.
+    /// How long before the observation's `sent_at` it was killed, by the machine's clock.
     pub age: Duration,
     /// What the kernel logged before the kill; `None`: Talos killed it, the kernel left its report out because it
     /// wrote too many, or a newer kill of this process has one.

@@ -1,6 +1,6 @@
 //! The workers of a cluster: every node that is not a control plane. defib discovers them, and never repairs one.
 //!
-//! A healthy worker is only counted. Every age counts from the observation's `sent`.
+//! A healthy worker is only counted. Every age counts from the observation's `sent_at`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -81,21 +81,24 @@ pub(crate) static MEMORY_CLEAR_BELOW: Threshold = Threshold {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     assess_with(view, subject, |host: &HypervisorHost| {
-        let exceeds = |percent: Option<f64>, raised: &Threshold, clear: &Threshold| {
-            let limit = view.threshold(if was_open { clear } else { raised });
-            percent.filter(|percent| if was_open { *percent >= limit } else { *percent > limit })
+        let exceeds = |percent: f64, raised: &Threshold, clear: &Threshold| {
+            if was_open { percent >= view.threshold(clear) } else { percent > view.threshold(raised) }
         };
-        let limit = |raised: &Threshold| view.threshold(raised);
-        let cpu = exceeds(host.cpu_percent, &RAISED_ABOVE, &CLEAR_BELOW).map(|percent| {
+        let mut high = Vec::new();
+        if let Some(percent) = host.cpu_percent
+            && exceeds(percent, &RAISED_ABOVE, &CLEAR_BELOW)
+        {
             let consumers = describe_cpu_consumers(view, host);
-            format!("{percent:.0} % of its CPU (limit {:.0} %){consumers}", limit(&RAISED_ABOVE))
-        });
-        let memory = exceeds(host.memory_percent(), &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW).map(|percent| {
+            high.push(format!("{percent:.0} % of its CPU (limit {:.0} %){consumers}", view.threshold(&RAISED_ABOVE)));
+        }
+        let mut short_of_memory = false;
+        if let Some(percent) = host.memory_percent()
+            && exceeds(percent, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW)
+        {
+            short_of_memory = true;
             let details = describe_swap_and_ksm(host);
-            format!("{percent:.0} % of its memory (limit {:.0} %){details}", limit(&MEMORY_ABOVE))
-        });
-        let short_of_memory = memory.is_some();
-        let high: Vec<String> = cpu.into_iter().chain(memory).collect();
+            high.push(format!("{percent:.0} % of its memory (limit {:.0} %){details}", view.threshold(&MEMORY_ABOVE)));
+        }
         if !high.is_empty() {
             return RuleVerdict::raised(format!("{} uses {}", host.name, high.join(", and ")))
                 .with_minor(!short_of_memory)

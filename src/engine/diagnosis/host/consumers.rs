@@ -18,15 +18,12 @@ const GIB: f64 = (1_u64 << 30) as f64;
 /// Describes the host's CPU consumers as a sentence suffix. Empty if there are no other guests or they are unknown.
 pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHost) -> String {
     let mut guests = significant_guests(view, host);
-    let top: Vec<&GuestUsage> = guests.by_ref().take(MAX_NAMED).collect();
-    let waiting =
-        guests.filter_map(|guest| Some((cpu_pressure(guest)?, guest))).max_by(|(a, _), (b, _)| a.total_cmp(b));
-    let named = top
-        .into_iter()
-        .chain(waiting.map(|(_, guest)| guest))
-        .map(guest)
-        .chain(host.tasks.iter().take(MAX_NAMED).map(task));
-    let named: Vec<String> = named.collect();
+    let mut named: Vec<String> = guests.by_ref().take(MAX_NAMED).map(describe_guest).collect();
+    let waiting = guests.filter_map(|guest| Some((cpu_pressure(guest)?, guest)));
+    if let Some((_, guest)) = waiting.max_by(|(a, _), (b, _)| a.total_cmp(b)) {
+        named.push(describe_guest(guest));
+    }
+    named.extend(host.tasks.iter().take(MAX_NAMED).map(describe_task));
     if named.is_empty() { String::new() } else { format!(": {}", named.join(", ")) }
 }
 
@@ -49,14 +46,14 @@ fn cpu_pressure(guest: &GuestUsage) -> Option<f64> {
 }
 
 /// Describes a guest's CPU usage and pressure.
-fn guest(guest: &GuestUsage) -> String {
+fn describe_guest(guest: &GuestUsage) -> String {
     let pressure = cpu_pressure(guest).map(|percent| format!(" and waits for more {percent:.0} % of the time"));
     let kind = if guest.container { "container" } else { "VM" };
     format!("{} ({kind} {}) uses {:.1} CPUs{}", guest.name, guest.id, guest.cpus_used, pressure.unwrap_or_default())
 }
 
 /// Describes a task and the guest that it affects.
-fn task(task: &HostTask) -> String {
+fn describe_task(task: &HostTask) -> String {
     let label = match task.kind.as_str() {
         "vzdump" => "a backup",
         "qmigrate" | "vzmigrate" => "a migration",
@@ -64,16 +61,24 @@ fn task(task: &HostTask) -> String {
         HostTask::SCRUB => "a scrub or resilver of ZFS",
         kind => kind,
     };
-    let subject = task.guest.map_or_else(String::new, |guest| format!(" of VM {guest}"));
+    let subject = task.guest.map(|guest| format!(" of VM {guest}")).unwrap_or_default();
     format!("{label}{subject} runs")
 }
 
 /// Describes the host's swap usage and the memory that guests share through KSM.
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
 pub(super) fn describe_swap_and_ksm(host: &HypervisorHost) -> String {
-    let to_gib = |bytes: Option<u64>| bytes.map(|bytes| bytes as f64 / GIB).filter(|gib| *gib >= 0.1);
-    let swap = to_gib(host.swap_used_bytes).map(|gib| format!("; {gib:.1} GiB are in swap"));
-    let shared = to_gib(host.memory_shared_bytes);
-    let shared = shared.map(|gib| format!("; VMs share {gib:.1} GiB (KSM) until they write to it"));
-    [swap, shared].into_iter().flatten().collect()
+    let to_gib = |bytes: u64| bytes as f64 / GIB;
+    let mut details = Vec::new();
+    if let Some(gib) = host.swap_used_bytes.map(to_gib)
+        && gib >= 0.1
+    {
+        details.push(format!("; {gib:.1} GiB are in swap"));
+    }
+    if let Some(gib) = host.memory_shared_bytes.map(to_gib)
+        && gib >= 0.1
+    {
+        details.push(format!("; VMs share {gib:.1} GiB (KSM) until they write to it"));
+    }
+    details.concat()
 }

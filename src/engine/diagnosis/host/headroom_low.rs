@@ -63,7 +63,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         };
         let raised = view.threshold(&RAISED_ABOVE);
         let clear = view.threshold(&CLEAR_BELOW);
-        if if was_open { allocated < clear } else { allocated <= raised } {
+        let has_headroom = if was_open { allocated < clear } else { allocated <= raised };
+        if has_headroom {
             return RuleVerdict::Clear;
         }
         let name = &host.name;

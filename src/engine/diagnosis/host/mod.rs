@@ -38,7 +38,10 @@ fn assess_with<'a, T: FromProbeData + 'a>(
     evaluate: impl FnOnce(&'a T) -> RuleVerdict,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    view.get::<T>(node).map_or_else(RuleVerdict::Unknown, evaluate)
+    match view.get::<T>(node) {
+        Ok(report) => evaluate(report),
+        Err(reason) => RuleVerdict::Unknown(reason),
+    }
 }
 
 /// Returns the verdict for a VM that is not in the state that a rule looks for: clear, unless its state is unknown.

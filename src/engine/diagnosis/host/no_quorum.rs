@@ -26,8 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |host: &HypervisorHost| match host.no_quorum {
-        true => RuleVerdict::raised(format!("{} starts no VM", host.name)),
-        false => RuleVerdict::Clear,
+    assess_with(view, subject, |host: &HypervisorHost| {
+        if host.no_quorum { RuleVerdict::raised(format!("{} starts no VM", host.name)) } else { RuleVerdict::Clear }
     })
 }

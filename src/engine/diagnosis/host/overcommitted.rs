@@ -84,10 +84,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let memory = host.memory_allocated_percent();
         let cpus = host.cpu_overcommit_ratio();
         let mut allocated = Vec::new();
-        if let Some(memory) = memory.filter(|memory| exceeds(*memory, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW)) {
+        if let Some(memory) = memory
+            && exceeds(memory, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW)
+        {
             allocated.push(format!("{memory:.0} % of its memory"));
         }
-        if let Some(cpus) = cpus.filter(|cpus| exceeds(*cpus, &CPUS_ABOVE, &CPUS_CLEAR_BELOW)) {
+        if let Some(cpus) = cpus
+            && exceeds(cpus, &CPUS_ABOVE, &CPUS_CLEAR_BELOW)
+        {
             allocated.push(format!("{cpus:.1} virtual CPUs for each hardware thread"));
         }
         if !allocated.is_empty() {

@@ -11,9 +11,12 @@ use crate::view::ClusterView;
 /// Returns the limitable guest that uses the most CPU on a node's host. If the host is no longer busy, returns the one
 /// that did.
 pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
-    let mut hosts =
-        view.store.hosts.last_busy_snapshot(node, view.now).into_iter().chain(view.get::<HypervisorHost>(node));
-    hosts.find_map(|host| top_limitable_guest(view, host))
+    if let Some(busy_host) = view.store.hosts.last_busy_snapshot(node, view.now)
+        && let Some(guest) = top_limitable_guest(view, busy_host)
+    {
+        return Some(guest);
+    }
+    top_limitable_guest(view, view.get::<HypervisorHost>(node).ok()?)
 }
 
 /// Returns the placeholder values for a node's host and for the hosts of the whole cluster.
@@ -32,21 +35,13 @@ pub(crate) fn host_values(view: &ClusterView<'_>, node: &NodeName) -> Placeholde
         let runs_node = |other_host: &String| view.nodes().iter().any(|node| names.get(node) == Some(other_host));
         host.other_hosts.iter().find(|other_host| !runs_node(other_host)).and_then(shell_safe)
     };
-    let pause_scrub = |host: &HypervisorHost| match &host.scrubbing_pool {
-        Some(pool) => {
-            let host_name = shell_safe(&host.name)?;
-            let pool = shell_safe(pool)?;
-            Some(format!(". Pause the scrub on {host_name}: `zpool scrub -p {pool}`"))
-        }
-        None => Some(String::new()),
-    };
     let with_defib = view.nodes().iter().filter_map(host_of).find(|host| host.defib_location.is_some());
     let entries = [
         (place::NODE_HOST, names.get(node).and_then(shell_safe)),
         (place::CORES, cores.or(host.map(|_| String::new()))),
         (place::GUEST, guest.map(|guest| guest.id.to_string())),
         (place::TARGET_HOST, host.and_then(|host| free_host(host).or_else(|| shell_safe(host.other_hosts.first()?)))),
-        (place::PAUSE_SCRUB, host.and_then(pause_scrub)),
+        (place::PAUSE_SCRUB, host.and_then(pause_scrub_advice)),
         (place::VOTER, crowded_node.and_then(|node| view.store.vm_ids.get(node)).map(u64::to_string)),
         (place::VOTER_HOST, crowded_node.and_then(|node| names.get(node)).and_then(shell_safe)),
         (place::FREE_HOST, crowded_node.and_then(host_of).and_then(free_host)),
@@ -55,11 +50,21 @@ pub(crate) fn host_values(view: &ClusterView<'_>, node: &NodeName) -> Placeholde
     place::collect_values(entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))))
 }
 
+/// Returns the advice to pause the host's ZFS scrub: empty if none is running, `None` if a name is unsafe in a shell.
+fn pause_scrub_advice(host: &HypervisorHost) -> Option<String> {
+    let Some(pool) = &host.scrubbing_pool else { return Some(String::new()) };
+    let host_name = shell_safe(&host.name)?;
+    let pool = shell_safe(pool)?;
+    Some(format!(". Pause the scrub on {host_name}: `zpool scrub -p {pool}`"))
+}
+
 /// Returns the last node on the host with the most nodes, if that host has several.
 fn node_on_shared_host<'a>(view: &ClusterView<'a>) -> Option<&'a NodeName> {
     let mut by_host: BTreeMap<&String, Vec<&NodeName>> = BTreeMap::new();
-    for (node, host) in view.nodes().iter().filter_map(|node| Some((node, view.store.hosts.names.get(node)?))) {
-        by_host.entry(host).or_default().push(node);
+    for node in view.nodes() {
+        if let Some(host) = view.store.hosts.names.get(node) {
+            by_host.entry(host).or_default().push(node);
+        }
     }
     by_host.into_values().filter(|nodes| nodes.len() > 1).max_by_key(Vec::len)?.pop()
 }
@@ -68,5 +73,5 @@ fn node_on_shared_host<'a>(view: &ClusterView<'a>) -> Option<&'a NodeName> {
 fn shell_safe(name: impl AsRef<str>) -> Option<String> {
     let name = name.as_ref();
     let safe = name.chars().all(|ch| ch.is_ascii_alphanumeric() || "-_.:".contains(ch));
-    (safe && name.starts_with(|first: char| first.is_ascii_alphanumeric())).then(|| name.to_owned())
+    if safe && name.starts_with(|first: char| first.is_ascii_alphanumeric()) { Some(name.to_owned()) } else { None }
 }

@@ -29,8 +29,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let lookup = view.lookup_node(node, ProbeKind::HypervisorHost);
+    if lookup.is_alive() {
+        return RuleVerdict::Clear;
+    }
     match lookup.failure() {
-        _ if lookup.is_alive() => RuleVerdict::Clear,
         Some(failure) if !failure.proves_machine_up() => {
             RuleVerdict::raised(format!("no answer from its hypervisor: {failure}"))
         }

@@ -33,8 +33,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |vm: &VirtualMachine| {
-        vm.active_operations().next().map_or(RuleVerdict::Clear, |task| {
-            RuleVerdict::raised(format!("on {}: {task}", vm.host)).with_onset_age(PROBE_INTERVAL)
-        })
+        let Some(task) = vm.active_operations().next() else { return RuleVerdict::Clear };
+        RuleVerdict::raised(format!("on {}: {task}", vm.host)).with_onset_age(PROBE_INTERVAL)
     })
 }

@@ -34,12 +34,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     assess_with(view, subject, |vm: &VirtualMachine| {
-        let by = vm.stopped_by.as_ref().filter(|stopper| matches!(stopper, VmStopInitiator::User(_)));
-        let by = by.map(|stopper| format!("; {stopper} had stopped it")).unwrap_or_default();
-        match (view.store.destroyed.contains(node), &vm.state) {
-            (true, _) => RuleVerdict::raised(format!("the task qmdestroy ran on VM {} on {}{by}", vm.id, vm.host)),
-            (false, VmState::Unlisted) => RuleVerdict::raised(format!("{} no longer lists VM {}{by}", vm.host, vm.id)),
-            (false, _) => RuleVerdict::Clear,
+        let by = match &vm.stopped_by {
+            Some(stopper @ VmStopInitiator::User(_)) => format!("; {stopper} had stopped it"),
+            _ => String::new(),
+        };
+        if view.store.destroyed.contains(node) {
+            RuleVerdict::raised(format!("the task qmdestroy ran on VM {} on {}{by}", vm.id, vm.host))
+        } else if vm.state == VmState::Unlisted {
+            RuleVerdict::raised(format!("{} no longer lists VM {}{by}", vm.host, vm.id))
+        } else {
+            RuleVerdict::Clear
         }
     })
 }

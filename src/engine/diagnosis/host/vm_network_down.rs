@@ -46,15 +46,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     }
     assess_with(view, subject, |vm: &VirtualMachine| {
         let works = vm.state == VmState::Running && vm.describe_problem().is_none() && vm.qmp_responds != Some(false);
-        match vm.cpu_usage().filter(|_| works && vm.active_operations().next().is_none() && !is_starved(view, node)) {
-            Some(_) if view.one_shot => {
-                RuleVerdict::Unknown(reason!("its VM works; one look cannot tell whether it reboots").into())
-            }
-            Some(cpu) => {
-                RuleVerdict::raised(format!("VM {} runs on {} at {cpu:.0} % of its processors", vm.id, vm.host))
-            }
-            None => RuleVerdict::Clear,
+        let Some(cpu) = vm.cpu_usage() else { return RuleVerdict::Clear };
+        if !works || vm.active_operations().next().is_some() || is_starved(view, node) {
+            return RuleVerdict::Clear;
         }
+        if view.one_shot {
+            return RuleVerdict::Unknown(reason!("its VM works; one look cannot tell whether it reboots").into());
+        }
+        RuleVerdict::raised(format!("VM {} runs on {} at {cpu:.0} % of its processors", vm.id, vm.host))
     })
 }
 

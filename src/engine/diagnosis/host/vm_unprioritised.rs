@@ -35,19 +35,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 /// Returns the CPU share to compare with and its label: the largest of the other guests, or else the default.
 fn competing_share(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
-    let largest = vm.neighbour_cpu_units.map(|units| (units, "another VM there has"));
-    largest.or(vm.cpu_units_default.map(|units| (units, "the default is")))
+    match vm.neighbour_cpu_units {
+        Some(units) => Some((units, "another VM there has")),
+        None => vm.cpu_units_default.map(|units| (units, "the default is")),
+    }
 }
 
 /// Whether the VM has a larger CPU share than any other guest on its host, as far as the host reports.
 pub(crate) fn has_priority(vm: &VirtualMachine) -> bool {
-    vm.cpu_limit.is_none()
-        && vm.cpu_units.zip(competing_share(vm)).is_some_and(|(units, (competing, _))| units > competing)
+    let (Some(units), Some((competing, _))) = (vm.cpu_units, competing_share(vm)) else { return false };
+    vm.cpu_limit.is_none() && units > competing
 }
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |vm: &VirtualMachine| {
-        let Some((units, (competing, label))) = vm.cpu_units.zip(competing_share(vm)) else {
+        let (Some(units), Some((competing, label))) = (vm.cpu_units, competing_share(vm)) else {
             let reason = reason!("{host} does not report its share", host = &vm.host);
             return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason));
         };

@@ -37,9 +37,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         (Ok("booting"), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),
         (Ok(_), _) => return RuleVerdict::Clear,
     };
-    let is_running = |id| services.service(id).is_some_and(|service| service.is_running());
+    let is_running = |id: &str| services.service(id).is_some_and(|service| service.is_running());
+    if !is_running("etcd") || !is_running("kubelet") {
+        return RuleVerdict::Clear;
+    }
     match view.uptime(node) {
-        _ if !["etcd", "kubelet"].into_iter().all(is_running) => RuleVerdict::Clear,
         // A one-shot check can only infer the boot duration from the uptime.
         None if view.one_shot => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosMachine)),
         Some(uptime) if view.one_shot && uptime < RULE.timing.open_after => RuleVerdict::Clear,

@@ -78,7 +78,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let threshold_ms =
         |threshold: &Threshold| u64::try_from(view.threshold_duration(threshold).as_millis()).unwrap_or(u64::MAX);
     let limit_ms = threshold_ms(&RAISED_FROM);
-    if min_skew_ms < if was_open { threshold_ms(&CLEAR_BELOW) } else { limit_ms } {
+    let active_limit_ms = if was_open { threshold_ms(&CLEAR_BELOW) } else { limit_ms };
+    if min_skew_ms < active_limit_ms {
         return RuleVerdict::Clear;
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
@@ -98,7 +99,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
 /// For an offset shared by all nodes, returns whether defib's clock is the wrong one, and an explanation.
 fn attribute_skew(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static str) {
     let jumped_locally = |at: MonotonicTime| {
-        view.store.own_clock.jumped_at.is_some_and(|jumped_locally| at.since(jumped_locally) <= JUMP_DETECTION_WINDOW)
+        view.store.own_clock.jumped_at.is_some_and(|jumped_at| at.since(jumped_at) <= JUMP_DETECTION_WINDOW)
     };
     match view.store.windows.last_clock_jump(node) {
         Some(at) if !jumped_locally(at) => {

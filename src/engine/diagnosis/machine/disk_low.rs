@@ -59,14 +59,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    match filesystems.iter().min_by_key(|fs| free_percent(fs)).filter(|fs| is_low(view, fs, was_open)) {
-        Some(low) => RuleVerdict::raised(format!(
+    match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
+        Some(low) if is_low(view, low, was_open) => RuleVerdict::raised(format!(
             "{}, {} % (limit {} %)",
             describe_free_space(low),
             free_percent(low),
             view.threshold_count(&RAISED_BELOW)
         )),
-        None => RuleVerdict::Clear,
+        _ => RuleVerdict::Clear,
     }
 }
 

@@ -163,27 +163,34 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let limit =
         view.threshold(if matches!(starvation, CpuStarvation::Steal(_)) { &RAISED_FROM } else { &PRESSURE_FROM });
     let (percent, clear_limit) = starvation.percent_and_clear_limit(view);
-    if percent < if was_open { clear_limit } else { limit } {
+    let active_limit = if was_open { clear_limit } else { limit };
+    if percent < active_limit {
         return RuleVerdict::Clear;
     }
-    let host = view.get::<HypervisorHost>(node).ok().and_then(|host| {
-        let name = &host.name;
-        let percent = host.cpu_percent?;
-        let consumers = describe_cpu_consumers(view, host);
-        Some(format!("; {name} is at {percent:.0} %{consumers}"))
-    });
-    let vm_limit = view.get::<VirtualMachine>(node).ok().and_then(|vm| Some((vm.id, vm.cpu_limit?)));
-    let limit_hint = vm_limit.map(|(id, limit)| {
-        format!("; its own cpulimit {limit} holds it back, too. To remove it: `qm set {id} --delete cpulimit`")
-    });
-    let host = host.unwrap_or_default();
-    let limit_hint = limit_hint.unwrap_or_default();
+    let host = describe_host_load(view, node).unwrap_or_default();
+    let limit_hint = describe_cpu_limit(view, node).unwrap_or_default();
+    let onset_age = match starvation {
+        CpuStarvation::Steal(_) => view.store.windows.steal_onset(node).map_or(Duration::ZERO, |at| view.now.since(at)),
+        CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
+    };
     RuleVerdict::raised(format!("{} {percent:.0} % (limit {limit:.0} %){host}{limit_hint}", starvation.metric_name()))
-        .with_onset_age(match starvation {
-            CpuStarvation::Steal(_) => {
-                view.store.windows.steal_onset(node).map_or(Duration::ZERO, |at| view.now.since(at))
-            }
-            CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
-        })
+        .with_onset_age(onset_age)
         .with_severe(starvation.is_severe(view))
+}
+
+/// Describes the CPU load of the node's host and its consumers, as a sentence suffix.
+fn describe_host_load(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let host = view.get::<HypervisorHost>(node).ok()?;
+    let name = &host.name;
+    let percent = host.cpu_percent?;
+    let consumers = describe_cpu_consumers(view, host);
+    Some(format!("; {name} is at {percent:.0} %{consumers}"))
+}
+
+/// Describes the `cpulimit` of the node's VM and how to remove it, as a sentence suffix.
+fn describe_cpu_limit(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let vm = view.get::<VirtualMachine>(node).ok()?;
+    let id = vm.id;
+    let limit = vm.cpu_limit?;
+    Some(format!("; its own cpulimit {limit} holds it back, too. To remove it: `qm set {id} --delete cpulimit`"))
 }

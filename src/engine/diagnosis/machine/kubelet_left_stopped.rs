@@ -59,11 +59,10 @@ pub(crate) fn find_interrupted_restart<'a>(
     node: &NodeName,
     service: RestartableService,
 ) -> Result<Option<(InterruptedRestart<'a>, &'a str)>, UnknownReason> {
-    let Some(restart) =
-        view.ledger.interrupted_restart(view.cluster, node, view.clocks()).filter(|restart| restart.service == service)
-    else {
+    let Some(restart) = view.ledger.interrupted_restart(view.cluster, node, view.clocks()) else { return Ok(None) };
+    if restart.service != service {
         return Ok(None);
-    };
+    }
     let services = view.get::<TalosServices>(node)?;
     let status =
         services.service(service.id()).ok_or_else(|| reason!("Talos lists no {service}", service = service.id()))?;
@@ -77,5 +76,5 @@ pub(crate) fn find_interrupted_restart<'a>(
     // The restart stops the service just after its reservation. A stop at any other time was not caused by defib.
     let stopped_for = clock.since(ran_at);
     let stopped_by_defib = stopped_for <= restart.age + STOPPED_WITHIN && restart.age <= stopped_for + STOPPED_WITHIN;
-    Ok(stopped_by_defib.then_some((restart, status.state.as_str())))
+    if stopped_by_defib { Ok(Some((restart, status.state.as_str()))) } else { Ok(None) }
 }

@@ -32,11 +32,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    match services.service("kubelet").filter(|kubelet| kubelet.is_running() && kubelet.healthy == Some(false)) {
-        None => RuleVerdict::Clear,
-        Some(_) if view.one_shot => RuleVerdict::Unknown(
-            reason!("the kubelet failed its last health check; a single check cannot tell whether that lasts").into(),
-        ),
-        Some(_) => RuleVerdict::raised("Talos reports the kubelet as running but unhealthy".to_owned()),
+    let Some(kubelet) = services.service("kubelet") else { return RuleVerdict::Clear };
+    if !kubelet.is_running() || kubelet.healthy != Some(false) {
+        return RuleVerdict::Clear;
     }
+    if view.one_shot {
+        return RuleVerdict::Unknown(
+            reason!("the kubelet failed its last health check; a single check cannot tell whether that lasts").into(),
+        );
+    }
+    RuleVerdict::raised("Talos reports the kubelet as running but unhealthy".to_owned())
 }

@@ -43,23 +43,26 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     };
     // After a pause of the whole machine, the slower probes still hold their failures from the pause.
     let ready_since = view.store.windows.ready_since(node);
-    let sent_while_ready = |lookup: ProbeLookup<'_>| matches!(lookup, ProbeLookup::Fresh(observation) if ready_since.is_some_and(|at| at < observation.sent_at));
     let timed_out = |lookup: ProbeLookup<'_>| {
-        lookup.failure().is_some_and(ProbeFailure::is_unresponsive) && sent_while_ready(lookup)
+        let ProbeLookup::Fresh(observation) = lookup else { return false };
+        let sent_while_ready = ready_since.is_some_and(|at| at < observation.sent_at);
+        lookup.failure().is_some_and(ProbeFailure::is_unresponsive) && sent_while_ready
     };
     let holds_vip = view.store.windows.vip_holder() == Some(node);
     let vip_lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let large_responses = [
-        (timed_out(view.lookup_node(node, ProbeKind::EtcdMetrics)), "etcd's metrics"),
-        (timed_out(view.lookup_node(node, ProbeKind::TalosServices)), "Talos's services"),
-        (
-            holds_vip
-                && timed_out(vip_lookup)
-                && vip_lookup.failure() == Some(&ProbeFailure::Timeout(TimeoutStage::Handshake)),
-            "new connections to the VIP",
-        ),
-    ];
-    let lost: Vec<&str> = large_responses.into_iter().filter_map(|(lost, label)| lost.then_some(label)).collect();
+    let mut lost = Vec::new();
+    if timed_out(view.lookup_node(node, ProbeKind::EtcdMetrics)) {
+        lost.push("etcd's metrics");
+    }
+    if timed_out(view.lookup_node(node, ProbeKind::TalosServices)) {
+        lost.push("Talos's services");
+    }
+    if holds_vip
+        && timed_out(vip_lookup)
+        && vip_lookup.failure() == Some(&ProbeFailure::Timeout(TimeoutStage::Handshake))
+    {
+        lost.push("new connections to the VIP");
+    }
     if !is_fast || lost.len() < 2 {
         return RuleVerdict::Clear;
     }

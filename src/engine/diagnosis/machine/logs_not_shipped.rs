@@ -50,11 +50,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let limit = view.threshold_duration(&MAX_LOG_GAP);
-    match (gap > limit, ever_received) {
-        (false, _) => RuleVerdict::Clear,
-        (true, true) => RuleVerdict::raised(format!("no log line for {}", HumanDuration(gap))),
-        (true, false) => {
-            RuleVerdict::raised(format!("no log line since defib began to listen, {} ago", HumanDuration(gap)))
-        }
+    if gap <= limit {
+        RuleVerdict::Clear
+    } else if ever_received {
+        RuleVerdict::raised(format!("no log line for {}", HumanDuration(gap)))
+    } else {
+        RuleVerdict::raised(format!("no log line since defib began to listen, {} ago", HumanDuration(gap)))
     }
 }

@@ -73,7 +73,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         ));
     };
     let limit = view.threshold_count(&RAISED_BELOW);
-    if percent >= if was_open { view.threshold_count(&CLEAR_FROM) } else { limit } {
+    let active_limit = if was_open { view.threshold_count(&CLEAR_FROM) } else { limit };
+    if percent >= active_limit {
         return RuleVerdict::Clear;
     }
     let available_mib = available / MIB;

@@ -67,5 +67,5 @@ fn can_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
     (view.get::<ApiserverStatus>(node).is_ok_and(|apiserver| apiserver.ready) || apiserver.is_listening())
         && !is_recent(windows.readiness_changed_at(node))
         && !is_recent(windows.vip_failed_at.max(windows.vip_misrouted_at))
-        && !best_lease_report(view).ok().flatten().is_some_and(NodeLeases::most_stopped)
+        && !matches!(best_lease_report(view), Ok(Some(leases)) if leases.most_stopped())
 }

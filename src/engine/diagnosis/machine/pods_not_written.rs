@@ -62,7 +62,10 @@ fn find_controller_failure<'a>(
     let has_pod = view.is_apiserver_running(node) != Some(false)
         || view.back_off(node).is_some()
         || view.pod_error(node).is_some();
+    if has_pod {
+        return None;
+    }
     let is_recent_failure =
         |(stall, age): &(&KernelStall, Duration)| stall.kind == StallKind::StaticPods && *age < window;
-    view.stalls(node)?.into_iter().find(is_recent_failure).filter(|_| !has_pod)
+    view.stalls(node)?.into_iter().find(is_recent_failure)
 }

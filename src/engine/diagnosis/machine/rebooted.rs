@@ -40,9 +40,14 @@ const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let boot = view.store.windows.last_boot(node).filter(|at| view.now.since(*at) < SHOWN_FOR);
-    let Some(boot) = boot else {
-        return view.get::<TalosMachine>(node).map_or_else(RuleVerdict::Unknown, |_| RuleVerdict::Clear);
+    let boot = match view.store.windows.last_boot(node) {
+        Some(at) if view.now.since(at) < SHOWN_FOR => at,
+        _ => {
+            return match view.get::<TalosMachine>(node) {
+                Ok(_) => RuleVerdict::Clear,
+                Err(reason) => RuleVerdict::Unknown(reason),
+            };
+        }
     };
     let boot_age = view.now.since(boot);
     // One shutdown explains one boot.

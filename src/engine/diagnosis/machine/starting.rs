@@ -40,8 +40,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     };
     let idle = ["etcd", "kubelet"].into_iter().filter_map(|id| services.service(id));
     let mut idle = idle.filter(|service| !service.is_running() && !service.has_failed()).peekable();
+    if idle.peek().is_none() {
+        return RuleVerdict::Clear;
+    }
     let stage = match view.stage(node) {
-        _ if idle.peek().is_none() => return RuleVerdict::Clear,
         Ok("running") => return RuleVerdict::Clear,
         Ok(stage) => stage,
         Err(reason) => return RuleVerdict::Unknown(reason),
@@ -59,7 +61,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
 
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
 fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
-    let stage = view.last_stage(node).filter(|stage| *stage != "running" && refuses_all_ports(view, node))?;
+    let stage = view.last_stage(node)?;
+    if stage == "running" || !refuses_all_ports(view, node) {
+        return None;
+    }
     Some(RuleVerdict::raised(format!("its stage was {stage}; now it refuses every port. Look at its console")))
 }
 

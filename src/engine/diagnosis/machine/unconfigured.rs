@@ -37,9 +37,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     // Without an etcd credential, defib probes etcd through this Talos.
     let ports_closed = failure(ProbeKind::Apiserver) == Some(&ProbeFailure::Refused)
         && !view.lookup_node(node, ProbeKind::EtcdStatus).is_alive();
+    if !ports_closed {
+        return RuleVerdict::Clear;
+    }
     let talos = view.lookup_node(node, ProbeKind::TalosServices);
     match (talos.failure(), talos.unknown_reason(ProbeKind::TalosServices)) {
-        _ if !ports_closed => RuleVerdict::Clear,
         (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => {
             RuleVerdict::raised(format!("{detail}; neither etcd nor the API server runs"))
         }

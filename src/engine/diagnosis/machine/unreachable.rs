@@ -48,12 +48,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
     match unknown {
         None if !failures.is_empty() => {
-            let stage = view.last_stage(node).filter(|stage| *stage != "running");
-            let stage = stage.map(|stage| format!("; Talos last reported the stage {stage}"));
-            let is_planned = stage.is_some();
+            let stage_note = match view.last_stage(node) {
+                Some("running") | None => String::new(),
+                Some(stage) => format!("; Talos last reported the stage {stage}"),
+            };
+            let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
-            RuleVerdict::raised(failures.join(", ") + &stage.unwrap_or_default()).with_self_explained(is_planned)
+            RuleVerdict::raised(failures.join(", ") + &stage_note).with_self_explained(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credential to ask it").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

@@ -43,8 +43,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         }
     }
     unlisted.retain(|node| view.cluster_api(node).is_none_or(|(marks, _)| !marks.is_removed()));
-    match Vec::from_iter(unlisted.into_iter().map(String::as_str)).join(", ") {
-        names if names.is_empty() => RuleVerdict::Clear,
-        nodes => RuleVerdict::raised(format!("no control-plane Machine has the name or the address of {nodes}")),
+    if unlisted.is_empty() {
+        return RuleVerdict::Clear;
     }
+    let nodes = Vec::from_iter(unlisted.into_iter().map(String::as_str)).join(", ");
+    RuleVerdict::raised(format!("no control-plane Machine has the name or the address of {nodes}"))
 }

@@ -52,37 +52,43 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let describe_problem = |credential: &CredentialInfo| {
-        let CredentialInfo { purpose: system, not_after, problem, lifetime, .. } = credential;
-        let warn_before = renewal_margin(view.threshold_duration(&WARN_BEFORE), *lifetime);
-        match (problem, not_after.map(|expiry| describe_expiry(expiry, view.wall, warn_before))) {
-            (Some(problem), _) => Some(format!("{system}: {problem}")),
-            (None, Some(Some(expiry_text))) => Some(format!("{system} {expiry_text}")),
-            _ => None,
-        }
-    };
-    let problems: Vec<_> = credentials.iter().filter_map(describe_problem).collect();
+    let mut problems = Vec::new();
+    let client_problems: Vec<String> =
+        credentials.iter().filter_map(|credential| describe_client_problem(view, credential)).collect();
+    if !client_problems.is_empty() {
+        problems.push(format!("defib's certificate for {}", client_problems.join("; for ")));
+    }
+    problems.extend(credentials.iter().filter_map(|credential| describe_ca_expiry(view, credential)));
+    if !problems.is_empty() {
+        return RuleVerdict::raised(problems.join("; "));
+    }
     let undated: Vec<_> = credentials
         .iter()
         .filter(|credential| credential.not_after.is_none())
         .map(|credential| credential.purpose.as_str())
         .collect();
-    let describe_ca_expiry = |credential: &CredentialInfo| {
-        let expiry_text = describe_expiry(credential.ca_not_after?, view.wall, view.threshold_duration(&WARN_BEFORE))?;
-        Some(format!("the CA of the servers for {} {expiry_text}", credential.purpose))
-    };
-    let client_problems =
-        (!problems.is_empty()).then(|| format!("defib's certificate for {}", problems.join("; for ")));
-    let problems: Vec<_> =
-        client_problems.into_iter().chain(credentials.iter().filter_map(describe_ca_expiry)).collect();
-    match (problems.is_empty(), undated.as_slice()) {
-        (false, _) => RuleVerdict::raised(problems.join("; ")),
-        (true, []) => RuleVerdict::Clear,
-        (true, undated) => {
-            let reason = reason!("the expiry date is unknown for {names}", names = undated.join(", "));
-            RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason))
-        }
+    if undated.is_empty() {
+        return RuleVerdict::Clear;
     }
+    let reason = reason!("the expiry date is unknown for {names}", names = undated.join(", "));
+    RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason))
+}
+
+/// Describes a client certificate that is unusable or expires soon.
+fn describe_client_problem(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
+    let system = &credential.purpose;
+    if let Some(problem) = &credential.problem {
+        return Some(format!("{system}: {problem}"));
+    }
+    let warn_before = renewal_margin(view.threshold_duration(&WARN_BEFORE), credential.lifetime);
+    let expiry_text = describe_expiry(credential.not_after?, view.wall, warn_before)?;
+    Some(format!("{system} {expiry_text}"))
+}
+
+/// Describes a server CA that expires soon.
+fn describe_ca_expiry(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
+    let expiry_text = describe_expiry(credential.ca_not_after?, view.wall, view.threshold_duration(&WARN_BEFORE))?;
+    Some(format!("the CA of the servers for {} {expiry_text}", credential.purpose))
 }
 
 /// Describes when a certificate expires, or returns `None` if that is later than `warn_before`.

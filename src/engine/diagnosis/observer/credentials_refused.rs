@@ -31,19 +31,31 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let refused = servers::ALL_SERVERS.into_iter().filter_map(|server| {
-        let nodes = view.nodes().iter();
-        let refusals = nodes.filter_map(|node| Some((node.as_str(), server.rejection(view, node)?)));
-        let (nodes, messages): (Vec<_>, Vec<_>) = refusals.unzip();
-        let file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
-        let file = file.map_or_else(String::new, |file| format!(" in {file}"));
-        let (server, port, nodes) = (server.name, server.port_suffix(view), nodes.join(", "));
-        Some(format!("{server}{port} on {nodes} refuses defib's certificate{file}: {}", messages.first()?))
-    });
-    let refused: Vec<_> = refused.collect();
-    match servers::any_responded(view) {
-        _ if !refused.is_empty() => RuleVerdict::raised(refused.join("; ")),
-        true => RuleVerdict::Clear,
-        false => RuleVerdict::Unknown(reason!("no server answers").into()),
+    let refused: Vec<String> =
+        servers::ALL_SERVERS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
+    if !refused.is_empty() {
+        RuleVerdict::raised(refused.join("; "))
+    } else if servers::any_responded(view) {
+        RuleVerdict::Clear
+    } else {
+        RuleVerdict::Unknown(reason!("no server answers").into())
     }
+}
+
+/// Describes the nodes on which this server rejects defib's certificate, or returns `None` if there are none.
+fn describe_rejections(view: &ClusterView<'_>, server: &servers::NodeServer) -> Option<String> {
+    let mut nodes = Vec::new();
+    let mut messages = Vec::new();
+    for node in view.nodes() {
+        if let Some(message) = server.rejection(view, node) {
+            nodes.push(node.as_str());
+            messages.push(message);
+        }
+    }
+    let file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
+    let file = file.map(|file| format!(" in {file}")).unwrap_or_default();
+    let port = server.port_suffix(view);
+    let server = server.name;
+    let nodes = nodes.join(", ");
+    Some(format!("{server}{port} on {nodes} refuses defib's certificate{file}: {}", messages.first()?))
 }

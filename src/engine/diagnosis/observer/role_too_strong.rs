@@ -49,12 +49,12 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         ADMIN_GROUPS.iter().find(has_group).map(|(system, group)| format!("for {system} has {group}"))
     };
     let found: Vec<_> = credentials.iter().filter_map(describe_admin_group).collect();
-    match (found.is_empty(), credentials.iter().find(|credential| credential.not_after.is_none())) {
-        (false, _) => RuleVerdict::raised(format!("defib's certificate {}", found.join("; the one "))),
-        (true, Some(unread)) => {
-            let reason = reason!("the certificate for {name} has not been read", name = &unread.purpose);
-            RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason))
-        }
-        (true, None) => RuleVerdict::Clear,
+    if !found.is_empty() {
+        return RuleVerdict::raised(format!("defib's certificate {}", found.join("; the one ")));
     }
+    if let Some(unread) = credentials.iter().find(|credential| credential.not_after.is_none()) {
+        let reason = reason!("the certificate for {name} has not been read", name = &unread.purpose);
+        return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason));
+    }
+    RuleVerdict::Clear
 }

@@ -39,8 +39,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let allowed = view.settings.allowed_playbooks.len();
-    let Some(talos) = credentials.iter().find(|credential| credential.purpose == "talos").filter(|_| allowed > 0)
-    else {
+    if allowed == 0 {
+        return RuleVerdict::Clear;
+    }
+    let Some(talos) = credentials.iter().find(|credential| credential.purpose == "talos") else {
         return RuleVerdict::Clear;
     };
     if talos.not_after.is_none() {

@@ -28,20 +28,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    match view.credentials() {
-        Err(reason) => RuleVerdict::Unknown(reason),
-        Ok(credentials) if credentials.iter().any(|credential| credential.uses_vip) => {
-            RuleVerdict::raised("its endpoints include the VIP".to_owned())
-        }
-        Ok(credentials) => {
-            match credentials.iter().find(|credential| credential.purpose == "talos" && credential.not_after.is_none())
-            {
-                Some(_) => RuleVerdict::Unknown(UnknownReason::MissingData(
-                    ProbeKind::Credentials,
-                    reason!("the talosconfig has not been read"),
-                )),
-                None => RuleVerdict::Clear,
-            }
-        }
+    let credentials = match view.credentials() {
+        Ok(credentials) => credentials,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    if credentials.iter().any(|credential| credential.uses_vip) {
+        return RuleVerdict::raised("its endpoints include the VIP".to_owned());
     }
+    if credentials.iter().any(|credential| credential.purpose == "talos" && credential.not_after.is_none()) {
+        let reason = reason!("the talosconfig has not been read");
+        return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason));
+    }
+    RuleVerdict::Clear
 }

@@ -43,10 +43,12 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     }
     let mismatches: Vec<_> =
         servers::ALL_SERVERS.into_iter().flat_map(|server| describe_mismatches(view, server)).collect();
-    match servers::any_responded(view) {
-        _ if !mismatches.is_empty() => RuleVerdict::raised(mismatches.join("; ")),
-        true => RuleVerdict::Clear,
-        false => RuleVerdict::Unknown(reason!("no server answers").into()),
+    if !mismatches.is_empty() {
+        RuleVerdict::raised(mismatches.join("; "))
+    } else if servers::any_responded(view) {
+        RuleVerdict::Clear
+    } else {
+        RuleVerdict::Unknown(reason!("no server answers").into())
     }
 }
 

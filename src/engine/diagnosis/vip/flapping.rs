@@ -7,8 +7,7 @@
 use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, ProbeTarget};
-use crate::reason::reason;
+use crate::observation::ProbeKind;
 use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::time::{HumanDuration, MonotonicTime};
 use crate::view::ClusterView;
@@ -74,14 +73,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
     }
     let moves = recent_moves(view).len();
     let limit = view.threshold_count(&MOVE_LIMIT);
-    if moves as u64 >= if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit } {
+    let active_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
+    if moves as u64 >= active_limit {
         let window = HumanDuration(view.threshold_duration(&MOVE_WINDOW));
         return RuleVerdict::raised(format!("{moves} moves within {window} (limit {limit})"));
     }
-    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    match (lookup.facts(), view.store.windows.vip_holder()) {
-        (None, _) => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
-        (Some(_), None) => RuleVerdict::Unknown(reason!("defib cannot tell which node holds the address").into()),
-        (Some(_), Some(_)) => RuleVerdict::Clear,
-    }
+    super::clear_if_holder_known(view)
 }

@@ -36,9 +36,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    find_holder_and_witness(view).map_or(RuleVerdict::Clear, |(holder, peer)| {
-        RuleVerdict::raised(format!("{holder} holds it, and etcd on {peer} hears {holder}"))
-    })
+    let Some((holder, peer)) = find_holder_and_witness(view) else { return RuleVerdict::Clear };
+    RuleVerdict::raised(format!("{holder} holds it, and etcd on {peer} hears {holder}"))
 }
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
@@ -47,7 +46,8 @@ pub(crate) fn unresponsive_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a Nod
     let since = view.store.member_liveness.get(holder).unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
     let vip = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    (is_unreachable(vip) && is_unreachable(view.lookup_node(holder, ProbeKind::Apiserver))).then_some((holder, since))
+    let apiserver = view.lookup_node(holder, ProbeKind::Apiserver);
+    if is_unreachable(vip) && is_unreachable(apiserver) { Some((holder, since)) } else { None }
 }
 
 /// Returns the unresponsive holder and a peer whose member has had contact with it since: the peer serves a read under

@@ -43,10 +43,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         was_open || windows.readiness_changed_at(node).is_none_or(|at| view.now.since(at) >= HEALTH_CHECK_DELAY)
     };
     let ready = || view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
+    if !ready().any(is_settled) {
+        return RuleVerdict::Clear;
+    }
     let probe = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
     let fault = match (probe.facts(), probe.failure()) {
-        _ if !ready().any(is_settled) => return RuleVerdict::Clear,
         (Some(ProbeData::Vip(vip)), _) if !vip.ready && view.nodes().iter().all(is_settled) => {
             "it forwards to an API server that is not ready".to_owned()
         }

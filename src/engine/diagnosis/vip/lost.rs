@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "no API server answers at the VIP. Whoever uses this address cannot reach the API",
     title: "the API cannot be reached at the virtual address (VIP)",
     next_steps: &[
-        "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
+        USE_NODE_ADDRESS,
         "See which node holds the address: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "If one does, check its network. If none does, see why: `talosctl -n {addresses} logs controller-runtime`, or the log of kube-vip.",
     ],
@@ -42,12 +42,12 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     match lookup.failure() {
         // Some machine holds the VIP and responds: `vip-refuses` reports how.
         Some(ProbeFailure::Status { .. }) => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
-        Some(failure) if failure.is_inconclusive() => match node_fails_likewise(view, failure) {
-            true => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
-            false => {
-                RuleVerdict::raised(view.unexpected_vip_server().map_or_else(String::new, |server| server.description))
+        Some(failure) if failure.is_inconclusive() => {
+            if node_fails_likewise(view, failure) {
+                return RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip));
             }
-        },
+            RuleVerdict::raised(view.unexpected_vip_server().map(|server| server.description).unwrap_or_default())
+        }
         Some(ProbeFailure::Timeout(TimeoutStage::Connect)) if is_port_filtered(view) => {
             let reason = reason!(
                 "the API server's port times out on every node, although nodes answer on other ports: a firewall may drop defib's traffic"

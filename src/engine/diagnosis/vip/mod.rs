@@ -7,3 +7,20 @@ pub(crate) mod lost;
 pub(crate) mod on_sick_node;
 pub(super) mod refuses;
 pub(super) mod split;
+
+use crate::finding::RuleVerdict;
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::reason;
+use crate::view::ClusterView;
+
+/// Returns the verdict of a rule that counted too few VIP moves: clear only if defib can see which node holds the VIP.
+fn clear_if_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
+    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if lookup.facts().is_none() {
+        return RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip));
+    }
+    if view.store.windows.vip_holder().is_none() {
+        return RuleVerdict::Unknown(reason!("defib cannot tell which node holds the address").into());
+    }
+    RuleVerdict::Clear
+}

@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server behind the VIP is not ready, while another node's is",
     title: "the virtual address (VIP) leads to a node whose API server is not ready",
     next_steps: &[
-        "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
+        USE_NODE_ADDRESS,
         "Talos VIP: restart the kubelet on the node that holds it: `talosctl -n {holder} service kubelet restart`.",
         "kube-vip: restart its container there. Find the ID: `talosctl -n {holder} containers -k`. Then: `talosctl -n {holder} restart -k ID`.",
     ],

@@ -2,6 +2,7 @@
 //! holds the VIP, so it is not lost.
 
 use crate::debounce::DebounceTiming;
+use crate::diagnosis::without_talos::USE_NODE_ADDRESS;
 use crate::diagnosis::{
     Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, apiserver::refuses::assess_readyz,
 };
@@ -13,10 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-refuses",
     description: "what answers at the VIP returns an error for `/readyz`, such as 429, 503 or 504",
     title: "the virtual address (VIP) answers, but refuses requests",
-    next_steps: &[
-        "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
-        "See whether the API servers are overloaded, or check the proxy at that address.",
-    ],
+    next_steps: &[USE_NODE_ADDRESS, "See whether the API servers are overloaded, or check the proxy at that address."],
     non_talos_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,

@@ -11,8 +11,7 @@ use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::FIND_VIP_HOLDER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, ProbeTarget};
-use crate::reason::reason;
+use crate::observation::ProbeKind;
 use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::time::HumanDuration;
 use crate::view::ClusterView;
@@ -87,10 +86,5 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
         let nodes = Vec::from_iter(nodes).join(" and ");
         return RuleVerdict::raised(format!("{nodes} answer in turn, {changes} changes in {}", HumanDuration(window)));
     }
-    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    match (lookup.facts(), view.store.windows.vip_holder()) {
-        (None, _) => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
-        (Some(_), None) => RuleVerdict::Unknown(reason!("defib cannot tell which node holds the address").into()),
-        (Some(_), Some(_)) => RuleVerdict::Clear,
-    }
+    super::clear_if_holder_known(view)
 }

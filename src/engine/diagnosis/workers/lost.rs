@@ -7,7 +7,7 @@ use crate::debounce::DebounceTiming;
 use crate::diagnosis::apiserver::node_leases_stopped::best_lease_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeLeases, ProbeKind, WorkerNode};
+use crate::observation::{ProbeKind, WorkerNode};
 use crate::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -41,16 +41,17 @@ const LOST_ONE_IN: u64 = 5;
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
-    let most_stopped = best_lease_report(view).ok().flatten().is_some_and(NodeLeases::most_stopped);
+    let most_stopped = matches!(best_lease_report(view), Ok(Some(leases)) if leases.most_stopped());
     assess_workers(view, |workers| {
         let lost = workers.lost;
         let total = workers.total.unwrap_or_default();
         let many_lost =
             lost.saturating_mul(2) >= total || lost >= MIN_LOST_WORKERS && lost.saturating_mul(LOST_ONE_IN) >= total;
+        if !many_lost || !api_ready || most_stopped {
+            return RuleVerdict::Clear;
+        }
         let affected: Vec<&WorkerNode> = workers.lost_workers().collect();
-        let Some(since) =
-            affected.iter().map(|worker| worker.changed_ago).min().filter(|_| many_lost && api_ready && !most_stopped)
-        else {
+        let Some(since) = affected.iter().map(|worker| worker.changed_ago).min() else {
             return RuleVerdict::Clear;
         };
         let names = format_worker_list(&affected, lost, |worker| worker.name.clone());

@@ -22,7 +22,10 @@ const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(60);
 
 /// Evaluates a rule that reads only the workers.
 fn assess_workers(view: &ClusterView<'_>, evaluate: impl FnOnce(&WorkerPool) -> RuleVerdict) -> RuleVerdict {
-    view.workers().map_or_else(RuleVerdict::Unknown, evaluate)
+    match view.workers() {
+        Ok(workers) => evaluate(workers),
+        Err(reason) => RuleVerdict::Unknown(reason),
+    }
 }
 
 /// Formats the first few workers with `describe`. `count` is the total number.
@@ -39,37 +42,59 @@ fn describe_common_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> Str
     if affected.len() < 2 {
         return String::new();
     }
-    let common_value = |field: fn(&WorkerNode) -> Option<&String>| {
-        let first = field(affected.first()?)?;
-        affected.iter().all(|worker| field(worker) == Some(first)).then_some(first)
-    };
-    let is_simultaneous = |field: fn(&WorkerNode) -> Option<Duration>| {
-        let ages: Option<Vec<Duration>> = affected.iter().map(|worker| field(worker)).collect();
-        ages.and_then(|ages| Some(*ages.iter().max()? - *ages.iter().min()?))
-            .is_some_and(|spread| spread <= SIMULTANEOUS_WINDOW)
-    };
-    let is_unique_version =
-        |version: &&String| !workers.healthy_versions.is_empty() && !workers.healthy_versions.contains(version);
-    let booted =
-        |worker: &WorkerNode| Some(worker.machine.as_ref()?.booted_ago).filter(|age| *age < WorkerPool::HISTORY_WINDOW);
-    let stopped = |worker: &WorkerNode| (worker.lost && worker.transitions > 0).then_some(worker.changed_ago);
-    let traits = [
-        common_value(|worker| Some(&worker.vm.as_ref()?.host)).map(|host| format!("run on {host}")),
-        common_value(|worker| worker.version.as_ref())
-            .filter(is_unique_version)
-            .map(|version| format!("alone have kubelet {version}")),
-        is_simultaneous(booted).then(|| "rebooted in the same minute".to_owned()),
-        is_simultaneous(stopped).then(|| "stopped in the same minute".to_owned()),
-    ];
-    let traits: Vec<String> = traits.into_iter().flatten().collect();
-    match traits.join(", ") {
-        traits if traits.is_empty() => traits,
-        // Nothing is known about the remaining workers.
-        traits if workers.unhealthy.len() >= WorkerPool::MAX_UNHEALTHY => {
-            format!(". At least {} of them {traits}", affected.len())
-        }
-        traits => format!(". They {traits}"),
+    let mut traits = Vec::new();
+    if let Some(host) = common_value(affected, |worker| Some(&worker.vm.as_ref()?.host)) {
+        traits.push(format!("run on {host}"));
     }
+    if let Some(version) = common_value(affected, |worker| worker.version.as_ref())
+        && !workers.healthy_versions.is_empty()
+        && !workers.healthy_versions.contains(version)
+    {
+        traits.push(format!("alone have kubelet {version}"));
+    }
+    if is_simultaneous(affected, recent_boot_age) {
+        traits.push("rebooted in the same minute".to_owned());
+    }
+    if is_simultaneous(affected, stop_age) {
+        traits.push("stopped in the same minute".to_owned());
+    }
+    if traits.is_empty() {
+        return String::new();
+    }
+    let traits = traits.join(", ");
+    if workers.unhealthy.len() >= WorkerPool::MAX_UNHEALTHY {
+        // Nothing is known about the remaining workers.
+        format!(". At least {} of them {traits}", affected.len())
+    } else {
+        format!(". They {traits}")
+    }
+}
+
+/// Returns the value of `field` if it is the same for all workers.
+fn common_value<'a>(workers: &[&'a WorkerNode], field: fn(&WorkerNode) -> Option<&String>) -> Option<&'a String> {
+    let first = field(workers.first().copied()?)?;
+    if workers.iter().all(|worker| field(worker) == Some(first)) { Some(first) } else { None }
+}
+
+/// Whether an event happened on all workers within [`SIMULTANEOUS_WINDOW`].
+fn is_simultaneous(workers: &[&WorkerNode], event_age: fn(&WorkerNode) -> Option<Duration>) -> bool {
+    let ages: Option<Vec<Duration>> = workers.iter().map(|worker| event_age(worker)).collect();
+    let Some(ages) = ages else { return false };
+    match (ages.iter().min(), ages.iter().max()) {
+        (Some(newest), Some(oldest)) => *oldest - *newest <= SIMULTANEOUS_WINDOW,
+        _ => false,
+    }
+}
+
+/// Returns how long ago the worker booted, if that was within [`WorkerPool::HISTORY_WINDOW`].
+fn recent_boot_age(worker: &WorkerNode) -> Option<Duration> {
+    let age = worker.machine.as_ref()?.booted_ago;
+    if age < WorkerPool::HISTORY_WINDOW { Some(age) } else { None }
+}
+
+/// Returns how long ago a lost worker stopped reporting, if defib saw that happen.
+fn stop_age(worker: &WorkerNode) -> Option<Duration> {
+    if worker.lost && worker.transitions > 0 { Some(worker.changed_ago) } else { None }
 }
 
 /// Returns the placeholder values for the steps of a worker finding, or `None` for any other finding.
@@ -96,14 +121,17 @@ fn worst_worker<'a>(workers: &'a WorkerPool, finding: &str) -> Option<&'a Worker
         let scored = workers.unstable_workers().filter_map(|worker| Some((metric(worker)?, worker)));
         scored.reduce(|best, next| if next.0 > best.0 { next } else { best }).map(|(_, worker)| worker)
     };
-    match finding {
-        _ if finding == lost::RULE.name => workers.lost_workers().next(),
-        _ if finding == flapping::RULE.name => max_by(|worker| u32::try_from(worker.transitions).ok().map(f64::from)),
-        _ if finding == memory_short::RULE.name => {
-            workers.unstable_workers().find(|worker| memory_short::is_low_on_memory(worker))
-        }
-        _ if finding == starved::RULE.name => max_by(starved::cpu_pressure),
-        _ if finding == vm_ended::RULE.name => workers.lost_workers().find(|worker| vm_ended::vm_has_exited(worker)),
-        _ => None,
+    if finding == lost::RULE.name {
+        workers.lost_workers().next()
+    } else if finding == flapping::RULE.name {
+        max_by(|worker| u32::try_from(worker.transitions).ok().map(f64::from))
+    } else if finding == memory_short::RULE.name {
+        workers.unstable_workers().find(|worker| memory_short::is_low_on_memory(worker))
+    } else if finding == starved::RULE.name {
+        max_by(starved::cpu_pressure)
+    } else if finding == vm_ended::RULE.name {
+        workers.lost_workers().find(|worker| vm_ended::vm_has_exited(worker))
+    } else {
+        None
     }
 }
