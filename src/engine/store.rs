@@ -80,8 +80,9 @@ pub(crate) struct ClockJumpDetector {
 
 impl ClockJumpDetector {
     pub(crate) fn observe(&mut self, now: ClockReading) {
-        let expected = self.last.replace(now).map(|last| last.wall.after(now.mono.since(last.mono)));
-        if expected.is_some_and(|expected| Duration::from_millis(expected.0.abs_diff(now.wall.0)) >= CLOCK_JUMP) {
+        let Some(last) = self.last.replace(now) else { return };
+        let expected = last.wall.after(now.mono.since(last.mono));
+        if Duration::from_millis(expected.0.abs_diff(now.wall.0)) >= CLOCK_JUMP {
             self.jumped_at = Some(now.mono);
         }
     }
@@ -108,13 +109,12 @@ impl ObservationStore {
             return;
         }
         let unchanged = known.is_some_and(|known| known.outcome == observation.outcome);
-        if let (false, ProbeTarget::Node(_, node), ProbeOutcome::Healthy(ProbeData::TalosContainers(containers))) =
-            (unchanged, &observation.target, &observation.outcome)
+        if let ProbeTarget::Node(_, node) = &observation.target
+            && let ProbeOutcome::Healthy(facts) = &observation.outcome
         {
-            self.track_pod(node, containers, observation.finished_at);
-        }
-        if let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
-        {
+            if !unchanged && let ProbeData::TalosContainers(containers) = facts {
+                self.track_pod(node, containers, observation.finished_at);
+            }
             self.retain_facts(node, facts, observation.finished_at);
         }
         self.changes.observe(&observation, self.own_clock.last.unwrap_or_default(), &self.vm_ids);
@@ -125,20 +125,24 @@ impl ObservationStore {
         self.windows.observe(&observation);
         self.pod_errors.record(&observation);
         self.apiserver_exits.record(&observation);
-        let local_read = match &observation.target {
-            ProbeTarget::Node(_, node) => {
-                self.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::EtcdReadLinearizable))
-            }
-            _ => None,
-        };
-        let etcd_serves = local_read.is_some_and(|result| {
-            matches!(result.outcome, ProbeOutcome::Healthy(_))
-                && observation.finished_at.since(result.finished_at) <= result.kind.max_age()
-        });
-        self.etcd_access.record(&observation, etcd_serves);
+        let etcd_serving = self.was_etcd_serving(&observation);
+        self.etcd_access.record(&observation, etcd_serving);
         if !unchanged {
             self.membership.record(&observation);
         }
+        self.replace_latest(observation);
+    }
+
+    /// Whether the observed node's etcd member had a fresh, successful linearizable read at that time.
+    fn was_etcd_serving(&self, observation: &Observation) -> bool {
+        let ProbeTarget::Node(..) = &observation.target else { return false };
+        let Some(read) = self.latest(&observation.target, ProbeKind::EtcdReadLinearizable) else { return false };
+        matches!(read.outcome, ProbeOutcome::Healthy(_))
+            && observation.finished_at.since(read.finished_at) <= read.kind.max_age()
+    }
+
+    /// Stores the observation as the latest of its kind. If it is a failed kernel log read, keeps the previous log.
+    fn replace_latest(&mut self, observation: Observation) {
         let kinds = match &observation.target {
             ProbeTarget::Node(_, node) => match self.nodes.get_mut(node) {
                 Some(kinds) => kinds,
@@ -152,9 +156,13 @@ impl ObservationStore {
         let log_unreadable =
             observation.kind == ProbeKind::TalosDmesg && !matches!(observation.outcome, ProbeOutcome::Healthy(_));
         let previous = kinds.insert(observation.kind, observation);
-        let readable_log =
-            previous.filter(|previous| log_unreadable && matches!(previous.outcome, ProbeOutcome::Healthy(_)));
-        self.kernel_logs.extend(readable_log.and_then(|log| Some((log.target.node()?.clone(), log))));
+        if log_unreadable
+            && let Some(log) = previous
+            && matches!(log.outcome, ProbeOutcome::Healthy(_))
+            && let Some(node) = log.target.node().cloned()
+        {
+            self.kernel_logs.insert(node, log);
+        }
     }
 
     /// Drops the observations of these kinds, which defib no longer probes.
@@ -173,7 +181,9 @@ impl ObservationStore {
         node: &NodeName,
         now: MonotonicTime,
     ) -> Option<(&ClusterApiState, Duration)> {
-        self.cluster_api.get(node).map(|(state, at)| (state, now.since(*at))).filter(|(_, age)| *age < CLUSTER_API_TTL)
+        let (state, reported_at) = self.cluster_api.get(node)?;
+        let age = now.since(*reported_at);
+        if age < CLUSTER_API_TTL { Some((state, age)) } else { None }
     }
 
     /// Stores the facts that remain relevant after the node stops reporting them.
@@ -210,8 +220,8 @@ impl ObservationStore {
             }
             ProbeData::ClusterApi(state) => {
                 let deleted = state.unlisted && self.cluster_api.get(node).is_some_and(|(known, _)| known.is_removed());
-                let replaced = if deleted { Some(MachineReplacement::Deleted) } else { state.replacement };
-                self.cluster_api.insert(node.clone(), (ClusterApiState { replacement: replaced, ..state.clone() }, at));
+                let replacement = if deleted { Some(MachineReplacement::Deleted) } else { state.replacement };
+                self.cluster_api.insert(node.clone(), (ClusterApiState { replacement, ..state.clone() }, at));
             }
             ProbeData::TalosIdentity(identity) if !identity.matches_node(node) => {
                 self.foreign_machines.insert(node.clone(), (identity.host_name.clone(), at));

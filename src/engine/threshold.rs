@@ -1,7 +1,7 @@
 //! The thresholds of findings. Each has a default value, a unit and a source, and an operator may change it.
 //!
 //! A rule defines its own thresholds and reads them through the view, so a cluster's override applies wherever the
-//! threshold is used. A finding's debounce times (`latch`) are also set here. The configuration syntax is in `config`.
+//! threshold is used. A finding's debounce times are also set here. The configuration syntax is in `config`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -144,20 +144,21 @@ impl ThresholdOverrides {
 
     /// Returns the thresholds of one finding that are in the wrong order, which would make it open and close at once.
     pub fn order_violations(&self, thresholds: &[&'static Threshold]) -> Vec<ThresholdOrderError> {
-        let violation = |&threshold: &&'static Threshold| {
-            let (bound, at_most) = match threshold.constraint? {
-                ThresholdConstraint::AtMost(bound) => (bound, true),
-                ThresholdConstraint::AtLeast(bound) => (bound, false),
+        let mut violations = Vec::new();
+        for &threshold in thresholds {
+            let (bound, at_most) = match threshold.constraint {
+                Some(ThresholdConstraint::AtMost(bound)) => (bound, true),
+                Some(ThresholdConstraint::AtLeast(bound)) => (bound, false),
+                None => continue,
             };
             let value = self.value(threshold);
             let bound_value = self.value(bound);
-            (if at_most { value > bound_value } else { value < bound_value }).then_some(ThresholdOrderError {
-                threshold,
-                bound,
-                at_most,
-            })
-        };
-        thresholds.iter().filter_map(violation).collect()
+            let is_violated = if at_most { value > bound_value } else { value < bound_value };
+            if is_violated {
+                violations.push(ThresholdOrderError { threshold, bound, at_most });
+            }
+        }
+        violations
     }
 }
 

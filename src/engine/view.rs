@@ -17,9 +17,9 @@ use crate::ledger::{ActionLedger, WindowUsage};
 use crate::limit::DisruptionLimits;
 use crate::observation::{
     ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
-    EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelStall, KubeletLog, NodeName, Observation, OomKill,
-    PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, SnapshotStatus, TalosMachine,
-    VirtualMachine, VmState, WorkerPool, is_apiserver_running,
+    EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelStall, KubeletLog, NodeName, Observation,
+    OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, SnapshotStatus,
+    TalosMachine, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
 use crate::reason::{UnknownReason, reason};
 use crate::settings::ClusterSettings;
@@ -95,8 +95,8 @@ impl<'a> ClusterView<'a> {
         &self.settings.nodes
     }
 
-    pub fn node_target(&self, node_target: &NodeName) -> ProbeTarget {
-        ProbeTarget::Node(self.cluster.clone(), node_target.clone())
+    pub fn node_target(&self, node: &NodeName) -> ProbeTarget {
+        ProbeTarget::Node(self.cluster.clone(), node.clone())
     }
 
     /// Looks up the latest result of one probe kind for a target.
@@ -174,8 +174,11 @@ impl<'a> ClusterView<'a> {
                 members.extend(names);
             }
         }
+        if reported_by.is_empty() {
+            return None;
+        }
         let members = Vec::from_iter(members).join(", ");
-        (!reported_by.is_empty()).then(|| format!("{members} (reported by {})", reported_by.join(", ")))
+        Some(format!("{members} (reported by {})", reported_by.join(", ")))
     }
 
     /// The node of an etcd member, or the member's ID if its node is unknown.
@@ -212,47 +215,36 @@ impl<'a> ClusterView<'a> {
             .find(|peer| *peer != node && self.is_etcd_serving(peer) && received_nothing(peer) == Some(true))
     }
 
+    /// Returns a node's kernel log if it is fresh, and the time since it was requested.
+    fn fresh_kernel_log(&self, node: &NodeName) -> Option<(&'a KernelLog, Duration)> {
+        let ProbeLookup::Fresh(observation) = self.lookup_node(node, ProbeKind::TalosDmesg) else { return None };
+        let ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)) = &observation.outcome else { return None };
+        Some((log, self.now.since(observation.sent_at)))
+    }
+
     /// Returns the OOM kills on a node with their ages, oldest first.
     pub fn oom_kills(&self, node: &NodeName) -> Option<Vec<(&'a OomKill, Duration)>> {
-        let ProbeLookup::Fresh(Observation {
-            outcome: ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)),
-            sent_at: sent,
-            ..
-        }) = self.lookup_node(node, ProbeKind::TalosDmesg)
-        else {
-            return None;
-        };
-        let elapsed = self.now.since(*sent);
+        let (log, elapsed) = self.fresh_kernel_log(node)?;
         Some(log.oom_kills.iter().map(|kill| (kill, kill.age + elapsed)).collect())
     }
 
     /// Returns the stalls in a node's kernel log with their ages.
     pub fn stalls(&self, node: &NodeName) -> Option<Vec<(&'a KernelStall, Duration)>> {
-        let ProbeLookup::Fresh(Observation {
-            outcome: ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)),
-            sent_at: sent,
-            ..
-        }) = self.lookup_node(node, ProbeKind::TalosDmesg)
-        else {
-            return None;
-        };
-        let elapsed = self.now.since(*sent);
+        let (log, elapsed) = self.fresh_kernel_log(node)?;
         Some(log.stalls.iter().map(|stall| (stall, stall.age + elapsed)).collect())
     }
 
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the
     /// last readable log regardless of its age, because a disk does not repair itself.
     pub fn failing_disk(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
-        let newest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::TalosDmesg));
-        let newest =
-            newest.filter(|log| matches!(log.outcome, ProbeOutcome::Healthy(_))).or(self.store.kernel_logs.get(node));
-        let newest = self.unverified_log_for(node, ProbeKind::TalosDmesg).or(newest);
-        let Some(Observation { outcome: ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)), sent_at: sent, .. }) =
-            newest
-        else {
-            return None;
+        let latest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::TalosDmesg));
+        let last_readable = match latest {
+            Some(Observation { outcome: ProbeOutcome::Healthy(_), .. }) => latest,
+            _ => self.store.kernel_logs.get(node),
         };
-        let elapsed = self.now.since(*sent);
+        let observation = self.unverified_log_for(node, ProbeKind::TalosDmesg).or(last_readable)?;
+        let ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)) = &observation.outcome else { return None };
+        let elapsed = self.now.since(observation.sent_at);
         let errors = log.disk_errors.iter().map(|error| (error, error.age + elapsed));
         let relevant = errors.filter(|(error, ago)| error.persistent || *ago < DISK_ERROR_TTL);
         relevant.min_by_key(|(error, ago)| (!error.persistent, *ago))
@@ -267,9 +259,11 @@ impl<'a> ClusterView<'a> {
     /// Returns why a node's API server last exited according to its log, and how long ago; `None` if it is running or
     /// no log shows the reason.
     pub fn apiserver_exit(&self, node: &NodeName) -> Option<(&'a ContainerExit, Duration)> {
+        if self.is_apiserver_running(node) == Some(true) {
+            return None;
+        }
         let pod_since = self.apiserver_pod(node).map(|pod| pod.since);
-        let exited = self.is_apiserver_running(node) != Some(true);
-        self.store.apiserver_exits.last_exit(node, pod_since, self.now).filter(|_| exited)
+        self.store.apiserver_exits.last_exit(node, pod_since, self.now)
     }
 
     /// Returns the current time on a node's clock. A node that reports no clock is assumed to be accurate.
@@ -318,13 +312,15 @@ impl<'a> ClusterView<'a> {
     /// unknown.
     pub fn vm_health_problem(&self, node: &NodeName) -> Option<String> {
         let vm = self.get::<VirtualMachine>(node).ok()?;
-        let idle = || {
-            let idle_for = self.now.since(self.store.windows.vm_last_active(node)?);
-            let no_cpu_usage = vm.state == VmState::Running && vm.cpu_usage().is_none();
-            (no_cpu_usage && idle_for >= VM_IDLE_AFTER)
-                .then(|| format!("has used no processor time for {}", HumanDuration(idle_for)))
-        };
-        vm.describe_problem().or_else(idle)
+        if let Some(problem) = vm.describe_problem() {
+            return Some(problem);
+        }
+        let idle_for = self.now.since(self.store.windows.vm_last_active(node)?);
+        let no_cpu_usage = vm.state == VmState::Running && vm.cpu_usage().is_none();
+        if !no_cpu_usage || idle_for < VM_IDLE_AFTER {
+            return None;
+        }
+        Some(format!("has used no processor time for {}", HumanDuration(idle_for)))
     }
 
     /// Returns a node's unexpired Cluster API state and its age.
@@ -399,12 +395,10 @@ impl<'a> ClusterView<'a> {
         let lookup = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Logs);
         match lookup {
             ProbeLookup::Fresh(Observation {
-                outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)),
-                sent_at: sent,
-                ..
+                outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)), sent_at, ..
             }) => {
                 let last = logs.last_line_age.get(node);
-                Ok((*last.unwrap_or(&logs.listening_for) + self.now.since(*sent), last.is_some()))
+                Ok((*last.unwrap_or(&logs.listening_for) + self.now.since(*sent_at), last.is_some()))
             }
             _ => Err(lookup.no_facts_reason(ProbeKind::Logs)),
         }
@@ -424,11 +418,8 @@ impl<'a> ClusterView<'a> {
     /// exit.
     pub fn back_off(&self, node: &NodeName) -> Option<KubeletBackOff> {
         let lookup = self.lookup_node(node, ProbeKind::TalosKubeletLog);
-        let (
-            ProbeLookup::Fresh(observation),
-            Some(ProbeData::TalosKubeletLog(KubeletLog { back_off: Some(back_off), .. })),
-        ) = (lookup, lookup.facts())
-        else {
+        let ProbeLookup::Fresh(observation) = lookup else { return None };
+        let Some(ProbeData::TalosKubeletLog(KubeletLog { back_off: Some(back_off), .. })) = lookup.facts() else {
             return None;
         };
         let since_probe = self.now.since(observation.sent_at);
@@ -436,16 +427,15 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         // Uses ages rather than timestamps, because the log may predate the monotonic clock's epoch.
-        let logged_ago = back_off.first_logged_ago + since_probe;
-        let age =
-            match self.apiserver_pod(node).and_then(|pod| pod.exited_at).map(|exited_at| self.now.since(exited_at)) {
-                // The line was logged before the latest exit, so it belongs to an earlier back-off.
-                Some(exited_ago) if back_off.last_logged_ago + since_probe > exited_ago + EXIT_DETECTION_LAG => {
-                    return None;
-                }
-                Some(exited_ago) => logged_ago.min(exited_ago),
-                None => logged_ago,
-            };
+        let mut age = back_off.first_logged_ago + since_probe;
+        if let Some(exited_at) = self.apiserver_pod(node).and_then(|pod| pod.exited_at) {
+            let exited_ago = self.now.since(exited_at);
+            // The line was logged before the latest exit, so it belongs to an earlier back-off.
+            if back_off.last_logged_ago + since_probe > exited_ago + EXIT_DETECTION_LAG {
+                return None;
+            }
+            age = age.min(exited_ago);
+        }
         Some(KubeletBackOff { length: back_off.length, remaining: back_off.length.saturating_sub(age) })
     }
 

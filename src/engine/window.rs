@@ -89,7 +89,7 @@ impl<T: Clone> ProcessSamples<T> {
     fn endpoints(&self, within: Duration) -> Option<(&T, &T, Duration)> {
         let (to, last) = self.0.back()?;
         let (from, first) = self.0.iter().find(|(at, _)| to.since(*at) <= within)?;
-        (from < to).then(|| (first, last, to.since(*from)))
+        if from < to { Some((first, last, to.since(*from))) } else { None }
     }
 }
 
@@ -127,7 +127,10 @@ struct PodStarts {
 impl PodStarts {
     fn observe(&mut self, at: MonotonicTime, name: &str, containers: &[PodContainer]) {
         let running = containers.iter().find(|container| container.name == name && container.running);
-        let Some(running) = running.filter(|running| running.id != self.container_id) else { return };
+        let Some(running) = running else { return };
+        if running.id == self.container_id {
+            return;
+        }
         // The start time of the first container that defib sees is unknown.
         if !self.container_id.is_empty() {
             push_bounded(&mut self.times, at);
@@ -175,12 +178,11 @@ impl EtcdWindow<'_> {
     /// heartbeat, but followers send each other almost nothing. `None` if this member was not the leader, or the metric
     /// is not reported.
     pub fn received_from(&self, member: u64) -> Option<f64> {
-        let bytes_from = |metrics: &EtcdMetrics| {
-            let entry = metrics.received_bytes.iter().find(|(sender, _)| *sender == member);
-            entry.map_or(0.0, |(_, bytes)| *bytes)
-        };
-        let was_leader = [self.earlier, self.later].into_iter().all(|metrics| metrics.is_leader == Some(true));
-        (was_leader && !self.later.received_bytes.is_empty()).then(|| bytes_from(self.later) - bytes_from(self.earlier))
+        let was_leader = self.earlier.is_leader == Some(true) && self.later.is_leader == Some(true);
+        if !was_leader || self.later.received_bytes.is_empty() {
+            return None;
+        }
+        Some(bytes_received_from(self.later, member) - bytes_received_from(self.earlier, member))
     }
 }
 
@@ -191,40 +193,24 @@ impl SampleWindows {
         let is_balanced = matches!(observation.path, ProbePath::LoadBalancer(_));
         self.observe_endpoint(observation, is_balanced);
         self.observe_readiness(observation);
-        let facts = match &observation.outcome {
-            ProbeOutcome::Healthy(facts) => facts,
-            _ => {
-                self.observe_failure(observation);
-                return;
-            }
+        let ProbeOutcome::Healthy(facts) = &observation.outcome else {
+            self.observe_failure(observation);
+            return;
         };
         match (&observation.target, facts) {
             (ProbeTarget::Node(_, node), ProbeData::EtcdMetrics(metrics)) => {
                 self.etcd.entry(node.clone()).or_default().push(at, metrics, is_same_process);
             }
-            (ProbeTarget::Node(_, node), ProbeData::TalosMachine(machine)) => {
-                let samples = self.machines.entry(node.clone()).or_default();
-                let before = samples.0.back().and_then(|(_, before)| before.clock_offset_ms);
-                let offset_change =
-                    before.zip(machine.clock_offset_ms).map_or(0, |(before, current)| before.abs_diff(current));
-                if Duration::from_millis(offset_change) >= CLOCK_JUMP {
-                    self.clock_jumps.insert(node.clone(), at);
-                }
-                // A counter can also decrease without a reboot. The kernel then reports the same boot time as before.
-                let boot_time = |sample: &TalosMachine| Some(sample.boot_time_s).filter(|at| *at > 0);
-                let same_kernel =
-                    samples.0.back().and_then(|(_, sample)| boot_time(sample)) == Some(machine.boot_time_s);
-                if !samples.push(at, machine, |a, b| b.cpu.total_s() >= a.cpu.total_s()) && !same_kernel {
-                    push_bounded(self.boots.entry(node.clone()).or_default(), at);
-                }
-            }
+            (ProbeTarget::Node(_, node), ProbeData::TalosMachine(machine)) => self.observe_machine(node, machine, at),
             (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
             (ProbeTarget::Node(_, node), ProbeData::TalosContainers(containers)) => {
                 let starts = match self.pod_starts.get_mut(node) {
                     Some(starts) => starts,
                     None => self.pod_starts.entry(node.clone()).or_default(),
                 };
-                starts.iter_mut().zip(TRACKED_PODS).for_each(|(starts, name)| starts.observe(at, name, containers));
+                for (pod_starts, name) in starts.iter_mut().zip(TRACKED_PODS) {
+                    pod_starts.observe(at, name, containers);
+                }
             }
             (ProbeTarget::Node(..), ProbeData::EtcdStatus(status)) if !status.learner => {
                 self.elections.observe(at, status)
@@ -234,10 +220,10 @@ impl SampleWindows {
                 if !apiserver.certificate_sha256.is_empty() && known != Some(&apiserver.certificate_sha256) {
                     self.certificates.insert(node.clone(), apiserver.certificate_sha256.clone());
                 }
-                match (apiserver.ready, self.ready_since.contains_key(node)) {
-                    (true, false) => drop(self.ready_since.insert(node.clone(), at)),
-                    (false, true) => drop(self.ready_since.remove(node)),
-                    _ => {}
+                if !apiserver.ready {
+                    self.ready_since.remove(node);
+                } else if !self.ready_since.contains_key(node) {
+                    self.ready_since.insert(node.clone(), at);
                 }
             }
             (ProbeTarget::Vip(_), ProbeData::Vip(vip)) if !is_balanced && !vip.certificate_sha256.is_empty() => {
@@ -251,22 +237,41 @@ impl SampleWindows {
         }
     }
 
+    /// Adds a machine's sample, and detects clock jumps and reboots.
+    fn observe_machine(&mut self, node: &NodeName, machine: &TalosMachine, at: MonotonicTime) {
+        let samples = self.machines.entry(node.clone()).or_default();
+        let previous = samples.0.back().map(|(_, sample)| sample);
+        if let Some(before) = previous.and_then(|sample| sample.clock_offset_ms)
+            && let Some(current) = machine.clock_offset_ms
+            && Duration::from_millis(before.abs_diff(current)) >= CLOCK_JUMP
+        {
+            self.clock_jumps.insert(node.clone(), at);
+        }
+        // A counter can also decrease without a reboot. The kernel then reports the same boot time as before.
+        let same_boot_time =
+            previous.is_some_and(|sample| sample.boot_time_s > 0 && sample.boot_time_s == machine.boot_time_s);
+        let counters_continue =
+            samples.push(at, machine, |earlier, later| later.cpu.total_s() >= earlier.cpu.total_s());
+        if !counters_continue && !same_boot_time {
+            push_bounded(self.boots.entry(node.clone()).or_default(), at);
+        }
+    }
+
     fn observe_endpoint(&mut self, observation: &Observation, is_balanced: bool) {
         let at = observation.finished_at;
         if is_balanced {
             // The certificate shows which backend answered, not which node holds the address.
             self.vip_certificates.clear();
         }
-        if let (
-            ProbeTarget::Vip(_),
-            ProbeOutcome::Unhealthy(ProbeFailure::Refused)
-            | ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { ready: false, .. })),
-        ) = (&observation.target, &observation.outcome)
-        {
-            self.vip_misrouted_at = Some(at);
-        }
-        if let (ProbeTarget::Vip(_), ProbeOutcome::Unhealthy(_)) = (&observation.target, &observation.outcome) {
-            self.vip_failed_at = Some(at);
+        let ProbeTarget::Vip(_) = &observation.target else { return };
+        match &observation.outcome {
+            ProbeOutcome::Unhealthy(ProbeFailure::Refused) => {
+                self.vip_misrouted_at = Some(at);
+                self.vip_failed_at = Some(at);
+            }
+            ProbeOutcome::Unhealthy(_) => self.vip_failed_at = Some(at),
+            ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { ready: false, .. })) => self.vip_misrouted_at = Some(at),
+            _ => {}
         }
     }
 
@@ -282,7 +287,9 @@ impl SampleWindows {
         match self.readiness.get_mut(node) {
             Some((was_ready, _)) if *was_ready == is_ready => {}
             Some(known) => *known = (is_ready, Some(observation.finished_at)),
-            None => drop(self.readiness.insert(node.clone(), (is_ready, None))),
+            None => {
+                self.readiness.insert(node.clone(), (is_ready, None));
+            }
         }
     }
 
@@ -298,7 +305,9 @@ impl SampleWindows {
         } else if vm.cpu_usage().is_some_and(|cpu| cpu >= VirtualMachine::HUNG_BELOW_PERCENT) {
             match self.vm_active_at.get_mut(node) {
                 Some(active_at) => *active_at = at,
-                None => drop(self.vm_active_at.insert(node.clone(), at)),
+                None => {
+                    self.vm_active_at.insert(node.clone(), at);
+                }
             }
         }
     }
@@ -322,11 +331,11 @@ impl SampleWindows {
 
     /// Whether a node's member received anything from `member` between its last two scrapes, both made since `from`.
     pub(crate) fn has_received_from(&self, node: &NodeName, member: u64, from: MonotonicTime) -> bool {
-        let scrapes = self.etcd.get(node).into_iter().flat_map(|samples| samples.0.iter().rev());
-        let mut bytes = scrapes.take_while(|(at, _)| *at >= from).map(|(_, metrics)| {
-            metrics.received_bytes.iter().find(|(sender, _)| *sender == member).map_or(0.0, |(_, bytes)| *bytes)
-        });
-        bytes.next().zip(bytes.next()).is_some_and(|(later, earlier)| later > earlier)
+        let Some(samples) = self.etcd.get(node) else { return false };
+        let mut newest_first = samples.0.iter().rev().take_while(|(at, _)| *at >= from);
+        let Some((_, later)) = newest_first.next() else { return false };
+        let Some((_, earlier)) = newest_first.next() else { return false };
+        bytes_received_from(later, member) > bytes_received_from(earlier, member)
     }
 
     /// Returns a machine's recent CPU steal time in percent. `None` before the second sample, or if no time passed.
@@ -346,13 +355,13 @@ impl SampleWindows {
     pub(crate) fn steal_onset(&self, node: &NodeName) -> Option<MonotonicTime> {
         let samples = self.machines.get(node)?;
         let steal = |earlier, later| cpu_percent(earlier, later, |cpu| cpu.steal_s);
-        let rates = samples
-            .0
-            .iter()
-            .zip(samples.0.iter().skip(1))
-            .filter_map(|((_, previous), (_, next))| steal(previous, next));
+        let pairs = samples.0.iter().zip(samples.0.iter().skip(1));
+        let highest_rate = pairs.filter_map(|((_, previous), (_, next))| steal(previous, next)).reduce(f64::max)?;
         let (earlier, later, length) = samples.endpoints(SAMPLE_WINDOW)?;
-        let share = steal(earlier, later)? / rates.reduce(f64::max).filter(|rate| *rate > 0.0)?;
+        if highest_rate <= 0.0 {
+            return None;
+        }
+        let share = steal(earlier, later)? / highest_rate;
         Some(samples.0.back()?.0 - length.mul_f64(share.clamp(0.0, 1.0)))
     }
 
@@ -398,9 +407,8 @@ impl SampleWindows {
     /// Whether the certificate that the VIP last presented belongs to none of these nodes' API servers, although all of
     /// their certificates are known.
     pub fn is_vip_holder_unknown(&self, nodes: &[NodeName]) -> bool {
-        let presented = self.vip_certificates.back().map(|(_, presented)| presented);
-        let known: Option<Vec<&String>> = nodes.iter().map(|node| self.certificates.get(node)).collect();
-        presented.zip(known).is_some_and(|(presented, known)| !known.contains(&presented))
+        let Some((_, presented)) = self.vip_certificates.back() else { return false };
+        nodes.iter().all(|node| self.certificates.get(node).is_some_and(|known| known != presented))
     }
 
     /// The nodes that held the VIP since `from`, one entry for each change, as far as the certificates show it. The
@@ -415,18 +423,23 @@ impl SampleWindows {
 
     /// When the VIP moved from one node to another since `from`, in order, as far as the certificates show it.
     pub fn vip_moves_since(&self, from: MonotonicTime) -> impl Iterator<Item = MonotonicTime> {
-        let mut holder = None;
-        let holders =
-            self.vip_certificates.iter().filter_map(|(at, presented)| Some((*at, self.certificate_owner(presented)?)));
-        let moved = move |(at, owner)| (holder.replace(owner).is_some_and(|before| before != owner)).then_some(at);
-        holders.filter_map(moved).filter(move |at| *at >= from)
+        let mut moves = Vec::new();
+        let mut holder: Option<&NodeName> = None;
+        for (at, presented) in &self.vip_certificates {
+            let Some(owner) = self.certificate_owner(presented) else { continue };
+            if *at >= from && holder.is_some_and(|previous| previous != owner) {
+                moves.push(*at);
+            }
+            holder = Some(owner);
+        }
+        moves.into_iter()
     }
 
     fn certificate_owner(&self, presented: &str) -> Option<&NodeName> {
         let mut owners =
             self.certificates.iter().filter(|(_, certificate)| *certificate == presented).map(|(node, _)| node);
         let first = owners.next()?;
-        owners.next().is_none().then_some(first)
+        if owners.next().is_none() { Some(first) } else { None }
     }
 
     /// Since when a node's API server has been ready without interruption, as far as defib saw it.
@@ -440,7 +453,13 @@ fn cpu_percent(earlier: &TalosMachine, later: &TalosMachine, select: fn(&CpuTime
     let total = later.cpu.total_s() - earlier.cpu.total_s();
     // On some hypervisors, steal may go back by a tick.
     let part = (select(&later.cpu) - select(&earlier.cpu)).max(0.0);
-    (total > 0.0).then(|| (100.0 * part / total).min(100.0))
+    if total > 0.0 { Some((100.0 * part / total).min(100.0)) } else { None }
+}
+
+/// The bytes that a member has received from `member` since it started.
+fn bytes_received_from(metrics: &EtcdMetrics, member: u64) -> f64 {
+    let entry = metrics.received_bytes.iter().find(|(sender, _)| *sender == member);
+    entry.map_or(0.0, |(_, bytes)| *bytes)
 }
 
 fn latency_quantile(q: f64, earlier: &HistogramSample, later: &HistogramSample) -> Option<Duration> {
@@ -450,10 +469,14 @@ fn latency_quantile(q: f64, earlier: &HistogramSample, later: &HistogramSample) 
 /// Whether both scrapes are from one process: no counter fell, and the start time is the same. A missing value counts
 /// as equal.
 fn is_same_process(earlier: &EtcdMetrics, later: &EtcdMetrics) -> bool {
-    let not_decreased = |count: fn(&EtcdMetrics) -> Option<f64>| {
-        count(earlier).zip(count(later)).is_none_or(|(before, after)| after >= before)
+    let not_decreased = |count: fn(&EtcdMetrics) -> Option<f64>| match (count(earlier), count(later)) {
+        (Some(before), Some(after)) => after >= before,
+        _ => true,
     };
-    let same_start = earlier.process_start_s.zip(later.process_start_s).is_none_or(|(a, b)| (a - b).abs() < 0.5);
+    let same_start = match (earlier.process_start_s, later.process_start_s) {
+        (Some(before), Some(after)) => (before - after).abs() < 0.5,
+        _ => true,
+    };
     same_start
         && later.fsync.count >= earlier.fsync.count
         && later.commit.count >= earlier.commit.count

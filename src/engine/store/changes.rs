@@ -48,7 +48,7 @@ struct NodeBaseline {
 #[derive(Clone, Copy)]
 struct ChangeSource<'a> {
     node: &'a NodeName,
-    sent: MonotonicTime,
+    sent_at: MonotonicTime,
     now: ClockReading,
 }
 
@@ -78,8 +78,8 @@ fn change_at(
     text: String,
 ) -> Option<ClusterChange> {
     let at = at.min(now.wall);
-    Some(ClusterChange { kind, node: node.cloned(), earliest: at, latest: at, text })
-        .filter(|change| change.may_precede(now.wall))
+    let change = ClusterChange { kind, node: node.cloned(), earliest: at, latest: at, text };
+    if change.may_precede(now.wall) { Some(change) } else { None }
 }
 
 impl ChangeTracker {
@@ -93,55 +93,57 @@ impl ChangeTracker {
         if !self.nodes.contains_key(node) {
             self.nodes.insert(node.clone(), NodeBaseline::default());
         }
-        let source = ChangeSource { node, sent: observation.sent_at, now };
+        let source = ChangeSource { node, sent_at: observation.sent_at, now };
         match facts {
             ProbeData::TalosServices(services) => self.observe_version(source, 0, &services.version),
             ProbeData::ApiserverVersion(version) => self.observe_version(source, 1, version),
             ProbeData::EtcdStatus(status) => self.observe_version(source, 2, &status.version),
             ProbeData::EtcdMembers(list) if !list.members.is_empty() => self.observe_members(source, list),
             ProbeData::TalosDmesg(log) => {
-                log.configured_at.into_iter().for_each(|at| self.observe_configuration(source, at))
+                if let Some(at) = log.configured_at {
+                    self.observe_configuration(source, at);
+                }
             }
             ProbeData::HypervisorHost(host) if !host.recent_tasks.is_empty() => self.observe_tasks(host, now, vm_ids),
             _ => {}
         }
     }
 
-    fn observe_workloads(&mut self, added: &NewWorkloads, sent: MonotonicTime, now: ClockReading) {
+    fn observe_workloads(&mut self, added: &NewWorkloads, sent_at: MonotonicTime, now: ClockReading) {
         if added.names.is_empty() {
             return;
         }
         let more = if added.more > 0 { format!(" and {} more", added.more) } else { String::new() };
         let text = format!("new {}{more}", added.names.join(", "));
-        self.pending.push(change_between(sent - added.within, now, ChangeKind::Workloads, None, text));
+        self.pending.push(change_between(sent_at - added.within, now, ChangeKind::Workloads, None, text));
     }
 
     fn observe_version(
         &mut self,
-        ChangeSource { node, sent, now }: ChangeSource<'_>,
+        ChangeSource { node, sent_at, now }: ChangeSource<'_>,
         component: usize,
-        observe_version: &str,
+        version: &str,
     ) {
-        let last = self.nodes.get_mut(node).and_then(|last| last.versions.get_mut(component));
-        let Some(((known, since), component)) =
-            last.zip(COMPONENTS.get(component)).filter(|_| !observe_version.is_empty())
-        else {
+        if version.is_empty() {
             return;
-        };
-        if known != observe_version {
+        }
+        let Some(baseline) = self.nodes.get_mut(node) else { return };
+        let Some((known, since)) = baseline.versions.get_mut(component) else { return };
+        let Some(component) = COMPONENTS.get(component) else { return };
+        if known != version {
             if !known.is_empty() {
-                let text = format!("{component} on {node} went from {known} to {observe_version}");
+                let text = format!("{component} on {node} went from {known} to {version}");
                 self.pending.push(change_between(*since, now, ChangeKind::Version, Some(node), text));
             }
-            observe_version.clone_into(known);
+            version.clone_into(known);
         }
-        *since = sent;
+        *since = sent_at;
     }
 
     /// Compares a list with the same member's previous list, because the list of a partitioned member does not change.
-    fn observe_members(&mut self, ChangeSource { node, sent, now }: ChangeSource<'_>, list: &EtcdMembers) {
+    fn observe_members(&mut self, ChangeSource { node, sent_at, now }: ChangeSource<'_>, list: &EtcdMembers) {
         let Some((known, last_seen)) = self.nodes.get_mut(node).map(|last| &mut last.members) else { return };
-        let since = std::mem::replace(last_seen, sent);
+        let since = std::mem::replace(last_seen, sent_at);
         if known == list {
             return;
         }
@@ -150,10 +152,9 @@ impl ChangeTracker {
             return;
         }
         for (from, to, joined) in [(&before, list, false), (list, &before, true)] {
-            for member in
-                from.members.iter().filter(|member| to.members.iter().all(|candidate| candidate.id != member.id))
-            {
-                if self.member_events.contains(&(member.id, joined)) {
+            for member in from.members.iter() {
+                let in_both_lists = to.members.iter().any(|other| other.id == member.id);
+                if in_both_lists || self.member_events.contains(&(member.id, joined)) {
                     continue;
                 }
                 self.member_events.truncate(MAX_CHANGES);
@@ -182,11 +183,15 @@ impl ChangeTracker {
         let known = self.tasks.insert(host.name.clone(), host.recent_tasks.clone()).unwrap_or_default();
         // The nodes of one host may deliver its task lists out of order.
         let newest = known.iter().map(|task| task.started_at).max();
-        for task in
-            host.recent_tasks.iter().rev().filter(|task| Some(task.started_at) >= newest && !known.contains(task))
-        {
+        for task in host.recent_tasks.iter().rev() {
+            if Some(task.started_at) < newest || known.contains(task) {
+                continue;
+            }
             let node = vm_ids.iter().find(|(_, id)| Some(**id) == task.guest).map(|(node, _)| node);
-            let guest = task.guest.map_or_else(String::new, |id| format!(" for guest {id}"));
+            let guest = match task.guest {
+                Some(id) => format!(" for guest {id}"),
+                None => String::new(),
+            };
             let text = format!("{} began the task {}{guest} on {}", task.user, task.kind, host.name);
             self.pending.extend(change_at(task.started_at, now, ChangeKind::Task, node, text));
         }
@@ -195,15 +200,7 @@ impl ChangeTracker {
     /// Appends the pending changes to the journal `records`, and extracts defib's own actions from those records.
     /// `fault_since` is when the current fault began.
     pub(crate) fn flush(&mut self, records: &mut Vec<JournalRecord>, fault_since: Option<UnixMs>, now: ClockReading) {
-        let action_change = |record: &JournalRecord| match record {
-            JournalRecord::Outcome { action, outcome, .. } if !outcome.changed_nothing() => {
-                let text = format!("defib ran {action}");
-                let only_logs = action.starts_with(&Action::CollectEvidence.to_string());
-                (!only_logs).then(|| change_between(now.mono, now, ChangeKind::Action, None, text))
-            }
-            _ => None,
-        };
-        let actions: Vec<ClusterChange> = records.iter().filter_map(action_change).collect();
+        let actions: Vec<ClusterChange> = records.iter().filter_map(|record| action_change(record, now)).collect();
         if actions.is_empty() && self.pending.is_empty() {
             return;
         }
@@ -214,7 +211,9 @@ impl ChangeTracker {
                 continue;
             }
             // Actions have their own journal rows.
-            records.extend((change.kind != ChangeKind::Action).then(|| JournalRecord::Changed(change.clone())));
+            if change.kind != ChangeKind::Action {
+                records.push(JournalRecord::Changed(change.clone()));
+            }
             if history.len() == MAX_CHANGES {
                 // Keep the changes that preceded a fault, however many occur during it.
                 history.remove(history.iter().position(|older| !older.may_precede(fault_since)).unwrap_or(0));
@@ -227,6 +226,15 @@ impl ChangeTracker {
     pub(crate) fn history(&self) -> Arc<[ClusterChange]> {
         Arc::clone(&self.history)
     }
+}
+
+/// Returns the change that one of defib's own steps made; `None` for other records and for steps that changed nothing.
+fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterChange> {
+    let JournalRecord::Outcome { action, outcome, .. } = record else { return None };
+    if outcome.changed_nothing() || action.starts_with(&Action::CollectEvidence.to_string()) {
+        return None;
+    }
+    Some(change_between(now.mono, now, ChangeKind::Action, None, format!("defib ran {action}")))
 }
 
 /// A member has no name until it has started.

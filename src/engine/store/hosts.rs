@@ -48,6 +48,7 @@ impl HostHistory {
     /// since.
     pub(crate) fn last_busy_snapshot(&self, node: &NodeName, now: MonotonicTime) -> Option<&HypervisorHost> {
         let (at, host) = self.busy.get(node)?;
-        (now.since(*at) < BUSY_SNAPSHOT_TTL && self.names.get(node) == Some(&host.name)).then_some(host)
+        let is_same_host = self.names.get(node) == Some(&host.name);
+        if is_same_host && now.since(*at) < BUSY_SNAPSHOT_TTL { Some(host) } else { None }
     }
 }

@@ -75,8 +75,12 @@ impl MemoryHistories {
                 history.used.observe(at, machine.memory_total_bytes.saturating_sub(machine.memory_available_bytes));
             }),
             ProbeData::EtcdMetrics(metrics) => self.update(node, |history| {
-                metrics.resident_bytes.into_iter().for_each(|bytes| history.etcd.observe(at, bytes as u64));
-                metrics.db_size_bytes.into_iter().for_each(|bytes| history.database.observe(at, bytes as u64));
+                if let Some(bytes) = metrics.resident_bytes {
+                    history.etcd.observe(at, bytes as u64);
+                }
+                if let Some(bytes) = metrics.db_size_bytes {
+                    history.database.observe(at, bytes as u64);
+                }
             }),
             _ => {}
         }
@@ -117,8 +121,8 @@ impl MemoryHistory {
 
     /// Returns the size at `ago` before `now`, or the first known size for a time before the first sample.
     pub(crate) fn size_at(&self, ago: Duration, now: MonotonicTime) -> Option<u64> {
-        let then = self.sizes.iter().rev().find(|(since, _)| now.since(*since) >= ago);
-        then.or(self.sizes.front()).map(|(_, bytes)| *bytes)
+        let entry = self.sizes.iter().rev().find(|(since, _)| now.since(*since) >= ago);
+        entry.or(self.sizes.front()).map(|(_, bytes)| *bytes)
     }
 
     /// Whether the last change increased the size and happened within the last hour.
@@ -129,14 +133,17 @@ impl MemoryHistory {
     /// When the size last changed, if that change was an increase.
     pub(crate) fn enlarged_at(&self) -> Option<MonotonicTime> {
         let mut sizes = self.sizes.iter().rev();
-        let ((at, bytes), (_, before)) = sizes.next().zip(sizes.next())?;
-        (bytes > before).then_some(*at)
+        let (at, bytes) = sizes.next()?;
+        let (_, before) = sizes.next()?;
+        if bytes > before { Some(*at) } else { None }
     }
 }
 
 impl MemoryTrend {
     fn observe(&mut self, at: MonotonicTime, bytes: u64) {
-        if let Some(minute) = self.0.back_mut().filter(|minute| at.since(minute.start) < MINUTE) {
+        if let Some(minute) = self.0.back_mut()
+            && at.since(minute.start) < MINUTE
+        {
             minute.max = minute.max.max(bytes);
             return;
         }

@@ -24,8 +24,8 @@ impl<'a> ClusterView<'a> {
         let ProbeLookup::Fresh(Observation {
             outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)),
             path,
-            sent_at: sent,
-            finished_at: at,
+            sent_at,
+            finished_at,
             ..
         }) = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Logs)
         else {
@@ -34,14 +34,14 @@ impl<'a> ClusterView<'a> {
         let outcome = ProbeOutcome::Healthy(ProbeData::TalosDmesg(logs.kernel.get(node)?.clone()));
         let target = self.node_target(node);
         let kind = ProbeKind::TalosDmesg;
-        read(&ClusterView {
-            unverified_log: Some(&Observation { target, path: *path, kind, sent_at: *sent, finished_at: *at, outcome }),
-            ..*self
-        })
+        let observation =
+            Observation { target, path: *path, kind, sent_at: *sent_at, finished_at: *finished_at, outcome };
+        read(&ClusterView { unverified_log: Some(&observation), ..*self })
     }
 
     /// Returns the received lines that substitute for this probe of this node, if any.
     pub(super) fn unverified_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
-        self.unverified_log.filter(|observation| observation.kind == kind && observation.target.node() == Some(node))
+        let log = self.unverified_log?;
+        if log.kind == kind && log.target.node() == Some(node) { Some(log) } else { None }
     }
 }

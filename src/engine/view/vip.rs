@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ClusterView, ProbeLookup};
+use super::ClusterView;
 use crate::observation::{
     ApiserverStatus, MachineIdentity, NodeName, ProbeFailure, ProbeKind, ProbePath, ProbeTarget, TlsFault,
 };
@@ -35,11 +35,14 @@ impl<'a> ClusterView<'a> {
         if let [only] = self.nodes() {
             return Some(only);
         }
-        let ready_long_enough = |node: &&NodeName| {
+        let ready_long_enough = |node: &NodeName| {
             let since = self.store.windows.ready_since(node);
             since.is_some_and(|since| self.now.since(since) > VIP_TAKEOVER_TIME)
         };
-        self.nodes().iter().find(ready_long_enough).and(self.closed_vip_holder().or(self.store.windows.vip_holder()))
+        if !self.nodes().iter().any(ready_long_enough) {
+            return None;
+        }
+        self.closed_vip_holder().or(self.store.windows.vip_holder())
     }
 
     /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
@@ -51,26 +54,39 @@ impl<'a> ClusterView<'a> {
         if self.settings.enabled_probes.contains(&ProbeKind::TalosIdentity) {
             return self.vip_holder_from_talos();
         }
-        let refused = |lookup: ProbeLookup<'_>| lookup.failure() == Some(&ProbeFailure::Refused);
         let vip = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
-        let mut refusing = self.nodes().iter().filter(|node| refused(self.lookup_node(node, ProbeKind::Apiserver)));
-        refusing.next().filter(|_| refused(vip) && refusing.next().is_none())
+        if vip.failure() != Some(&ProbeFailure::Refused) {
+            return None;
+        }
+        self.only_node_where(|node| self.apiserver_refuses(node))
+    }
+
+    /// Whether a node refuses connections to its API server's port.
+    fn apiserver_refuses(&self, node: &NodeName) -> bool {
+        self.lookup_node(node, ProbeKind::Apiserver).failure() == Some(&ProbeFailure::Refused)
+    }
+
+    /// Returns the node that satisfies `predicate`; `None` if none or several do.
+    fn only_node_where(&self, predicate: impl Fn(&NodeName) -> bool) -> Option<&'a NodeName> {
+        let mut matching = self.nodes().iter().filter(|node| predicate(node));
+        let first = matching.next()?;
+        if matching.next().is_none() { Some(first) } else { None }
     }
 
     /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
         match self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).facts() {
             Some(_) => self.store.windows.vip_holder(),
-            None => self.vip_holder_from_talos().filter(|_| self.load_balancer_port().is_none()),
+            None if self.load_balancer_port().is_some() => None,
+            None => self.vip_holder_from_talos(),
         }
     }
 
     /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.
     pub fn vip_holder_from_talos(&self) -> Option<&'a NodeName> {
-        let holds_vip =
-            |node: &&NodeName| self.get::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true));
-        let mut holders = self.nodes().iter().filter(holds_vip);
-        holders.next().filter(|_| holders.next().is_none())
+        self.only_node_where(|node| {
+            self.get::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true))
+        })
     }
 
     /// Returns the server that responds at the VIP if it is not a known API server of this cluster. `None` if it is
@@ -84,13 +100,11 @@ impl<'a> ClusterView<'a> {
                 cluster_node(format!("the load balancer's host answers, but forwards nothing: {failure}"))
             }
             Some(ProbeFailure::Refused) => {
-                let refuses = |node: &&NodeName| {
-                    self.lookup_node(node, ProbeKind::Apiserver).failure() == Some(&ProbeFailure::Refused)
+                let holder = match self.store.windows.vip_holder() {
+                    Some(last_holder) if self.apiserver_refuses(last_holder) => Some(last_holder),
+                    _ => self.only_node_where(|node| self.apiserver_refuses(node)),
                 };
-                let mut refusing = self.nodes().iter().filter(refuses);
-                let holder = self.store.windows.vip_holder().filter(|node| refuses(node));
-                let only = refusing.next().filter(|_| refusing.next().is_none());
-                match holder.or(only) {
+                match holder {
                     Some(node) => cluster_node(format!("the VIP seems to be on {node}, whose API server does not run")),
                     None => {
                         foreign("a machine answers at the VIP, but the API server's port is closed there".to_owned())
