@@ -1,5 +1,6 @@
 //! The faults that can be injected into the model. Each has a command-line name and can be cleared from outside.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use defib_engine::observation::NodeName;
@@ -280,7 +281,10 @@ impl FaultKind {
     /// Returns a second fault that makes this one visible. Without it, running containers keep running without a
     /// kubelet or a runtime.
     pub fn revealing_fault(self) -> Option<FaultKind> {
-        matches!(self, FaultKind::WedgeKubelet | FaultKind::HangRuntime).then_some(FaultKind::KillApiserver)
+        match self {
+            FaultKind::WedgeKubelet | FaultKind::HangRuntime => Some(FaultKind::KillApiserver),
+            _ => None,
+        }
     }
 
     pub fn from_name(name: &str) -> Option<FaultKind> {
@@ -320,7 +324,10 @@ impl ClusterModel {
     /// Swaps a node's address with that of the next node. Does nothing in a cluster with a single node.
     fn swap_addresses(&mut self, node: &NodeName, active: bool) {
         let next = self.nodes.range(node.clone()..).nth(1).or_else(|| self.nodes.first_key_value());
-        let Some(next) = next.map(|(name, _)| name.clone()).filter(|next| next != node) else { return };
+        let Some(next) = next.map(|(name, _)| name.clone()) else { return };
+        if next == *node {
+            return;
+        }
         self.misrouted.clear();
         if active {
             self.misrouted.extend([(node.clone(), next.clone()), (next, node.clone())]);
@@ -344,51 +351,34 @@ impl ClusterModel {
     /// Starts or ends a fault of the network between defib and the nodes, or between the nodes. Returns false if the
     /// fault is of another kind.
     fn set_network_fault(&mut self, fault: &Fault, active: bool) -> bool {
-        if fault.kind == FaultKind::Isolate {
-            self.isolated = active;
-            return true;
-        }
-        if fault.kind == FaultKind::PartitionPeers {
-            let others = self.nodes.keys().filter(|name| **name != fault.node).cloned();
-            let pairs: Vec<_> = others.map(|peer| (fault.node.clone(), peer)).collect();
-            for pair in pairs {
-                if active {
-                    self.partitions.insert(pair);
-                } else {
-                    self.partitions.remove(&pair);
+        let other_nodes = self.nodes.keys().filter(|name| **name != fault.node).cloned();
+        match fault.kind {
+            FaultKind::Isolate => self.isolated = active,
+            FaultKind::PartitionPeers => {
+                for peer in other_nodes {
+                    set_membership(&mut self.partitions, (fault.node.clone(), peer), active);
                 }
             }
-            return true;
+            FaultKind::RefuseWrites => self.writes_refused = active,
+            FaultKind::SwapAddresses => self.swap_addresses(&fault.node, active),
+            FaultKind::HideOthers if active => self.hidden = other_nodes.collect(),
+            FaultKind::HideOthers => self.hidden.clear(),
+            FaultKind::HideNode => set_membership(&mut self.hidden, fault.node.clone(), active),
+            FaultKind::BlackholeApiserver => set_membership(&mut self.blackholed, fault.node.clone(), active),
+            FaultKind::StallProbes => set_membership(&mut self.stalled, fault.node.clone(), active),
+            FaultKind::ClosePeerPort => set_membership(&mut self.etcd.peer_port_closed, fault.node.clone(), active),
+            _ => return false,
         }
-        if fault.kind == FaultKind::RefuseWrites {
-            self.writes_refused = active;
-            return true;
-        }
-        if fault.kind == FaultKind::SwapAddresses {
-            self.swap_addresses(&fault.node, active);
-            return true;
-        }
-        if fault.kind == FaultKind::HideOthers {
-            let others = self.nodes.keys().filter(|name| **name != fault.node).cloned();
-            self.hidden = if active { others.collect() } else { Default::default() };
-            return true;
-        }
-        let affected = match fault.kind {
-            FaultKind::HideNode => Some(&mut self.hidden),
-            FaultKind::BlackholeApiserver => Some(&mut self.blackholed),
-            FaultKind::StallProbes => Some(&mut self.stalled),
-            FaultKind::ClosePeerPort => Some(&mut self.etcd.peer_port_closed),
-            _ => None,
-        };
-        if let Some(nodes) = affected {
-            if active {
-                nodes.insert(fault.node.clone());
-            } else {
-                nodes.remove(&fault.node);
-            }
-            return true;
-        }
-        false
+        true
+    }
+}
+
+/// Inserts `item` into the set, or removes it.
+fn set_membership<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
+    if is_member {
+        set.insert(item);
+    } else {
+        set.remove(&item);
     }
 }
 
@@ -469,7 +459,7 @@ fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
         FaultKind::RejectCredentials => node.faults.rejects_credentials = active,
         FaultKind::ApiserverExpired => node.faults.apiserver_expired = active,
         FaultKind::ApiserverOverloaded => node.faults.apiserver_overloaded = active,
-        FaultKind::EtcdExpired => node.faults.etcd_expired_at = active.then_some(now),
+        FaultKind::EtcdExpired => node.faults.etcd_expired_at = if active { Some(now) } else { None },
         FaultKind::Upgrade => {
             node.faults.upgrading = active;
             if active {

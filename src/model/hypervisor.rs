@@ -183,7 +183,10 @@ impl ClusterModel {
         match fault {
             HostFault::Down => host.down = active,
             HostFault::Busy => host.busy = active,
-            HostFault::StarvesGuests => (host.busy, host.starves_guests) = (active, active),
+            HostFault::StarvesGuests => {
+                host.busy = active;
+                host.starves_guests = active;
+            }
             HostFault::ApiHung => host.api_hung = active,
             HostFault::NoMetrics => host.no_metrics = active,
         }
@@ -191,7 +194,9 @@ impl ClusterModel {
             let started =
                 hypervisor.guests.iter().filter(|(_, guest)| guest.host == host_name && !guest.stopped_on_purpose);
             for (name, _) in started {
-                if let Some(node) = self.nodes.get_mut(name).filter(|node| node.machine == MachineState::Off) {
+                if let Some(node) = self.nodes.get_mut(name)
+                    && node.machine == MachineState::Off
+                {
                     node.reboot(now);
                 }
             }
@@ -209,8 +214,11 @@ impl ClusterModel {
             if host.is_some_and(|host| host.down) && node.machine != MachineState::Off {
                 node.power_off(self.now);
             }
-            if let Some(guest) = hypervisor.guests.get_mut(name).filter(|_| node.machine != MachineState::Hung) {
-                (guest.spinning, guest.qemu_hung) = (false, false);
+            if node.machine != MachineState::Hung
+                && let Some(guest) = hypervisor.guests.get_mut(name)
+            {
+                guest.spinning = false;
+                guest.qemu_hung = false;
             }
         }
     }
@@ -220,33 +228,34 @@ impl ClusterModel {
         let timeout = |stage, delay: Duration| {
             (delay.min(kind.deadline()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
         };
-        let known = self.hypervisor.as_ref().and_then(|hypervisor| {
-            Some((hypervisor, hypervisor.guests.get(name)?, hypervisor.host(name)?, self.nodes.get(name)?))
-        });
-        match known {
-            None => timeout(TimeoutStage::Connect, CONNECT_TIMEOUT),
+        let Some(hypervisor) = &self.hypervisor else { return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT) };
+        let (Some(guest), Some(host), Some(node)) =
+            (hypervisor.guests.get(name), hypervisor.host(name), self.nodes.get(name))
+        else {
+            return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT);
+        };
+        if host.down {
             // Another host of the cluster responds and reports this one as unreachable.
-            Some((hypervisor, _, host, _))
-                if host.down && kind == ProbeKind::HypervisorVm && hypervisor.hosts.values().any(|host| !host.down) =>
-            {
+            if kind == ProbeKind::HypervisorVm && hypervisor.hosts.values().any(|host| !host.down) {
                 let no_route = ProbeFailure::Status { code: 595, detail: "No route to host".to_owned() };
-                (PEER_PROXY_TIMEOUT, ProbeOutcome::Unhealthy(no_route))
+                return (PEER_PROXY_TIMEOUT, ProbeOutcome::Unhealthy(no_route));
             }
-            Some((_, _, host, _)) if host.down => timeout(TimeoutStage::Connect, CONNECT_TIMEOUT),
-            Some((_, _, host, _)) if host.api_hung => timeout(TimeoutStage::Response, kind.deadline()),
-            Some((hypervisor, guest, host, _)) if kind == ProbeKind::HypervisorHost => {
-                let facts = self.host_facts(hypervisor, &guest.host, host);
-                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(facts))))
-            }
-            Some((_, guest, host, node)) => {
-                let mut vm = vm_facts(guest, node);
-                if host.no_metrics {
-                    (vm.cpu_percent, vm.pressure_cpu_percent) = (None, None);
-                }
-                let delay = if guest.qemu_hung { QMP_STATUS_TIMEOUT } else { Duration::ZERO };
-                (delay, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
-            }
+            return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT);
         }
+        if host.api_hung {
+            return timeout(TimeoutStage::Response, kind.deadline());
+        }
+        if kind == ProbeKind::HypervisorHost {
+            let facts = self.host_facts(hypervisor, &guest.host, host);
+            return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(facts))));
+        }
+        let mut vm = vm_facts(guest, node);
+        if host.no_metrics {
+            vm.cpu_percent = None;
+            vm.pressure_cpu_percent = None;
+        }
+        let delay = if guest.qemu_hung { QMP_STATUS_TIMEOUT } else { Duration::ZERO };
+        (delay, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
     }
 
     fn host_facts(&self, hypervisor: &SimulatedHypervisor, name: &str, host: &SimulatedHost) -> HypervisorHost {
@@ -258,7 +267,7 @@ impl ClusterModel {
         let nodes: Vec<&SimulatedNode> = guests_on_host().filter_map(|(node, _)| self.nodes.get(node)).collect();
         let running = u64::try_from(nodes.iter().filter(|node| node.machine != MachineState::Off).count()).unwrap_or(0);
         let busy = host.busy || nodes.iter().any(|node| node.faults.lacks_cpu());
-        let promised_bytes = OTHERS_BYTES + running * GUEST_BYTES;
+        let allocated_bytes = OTHERS_BYTES + running * GUEST_BYTES;
         let neighbour = |id: u64, cpus_used| GuestUsage {
             id: 200 + id,
             name: format!("worker{id}"),
@@ -276,8 +285,8 @@ impl ClusterModel {
             cpus: Some(HOST_THREADS),
             cpus_allocated: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * HOST_THREADS } else { 0 }),
             memory_total_bytes: Some(HOST_MEMORY_BYTES),
-            memory_used_bytes: Some(promised_bytes),
-            memory_allocated_bytes: Some(promised_bytes),
+            memory_used_bytes: Some(allocated_bytes),
+            memory_allocated_bytes: Some(allocated_bytes),
             guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
             tasks: guests_on_host().filter(|(_, guest)| guest.lock.is_some()).map(backup).collect(),
             other_hosts: hypervisor
@@ -316,21 +325,28 @@ fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: 
     match fault {
         VmFault::Stopped { on_purpose } => {
             node.power_off(now);
-            (guest.stopped_on_purpose, guest.stopped_from_inside) = (on_purpose, false);
+            guest.stopped_on_purpose = on_purpose;
+            guest.stopped_from_inside = false;
         }
         VmFault::ShutDown if node.is_up() => {
             node.faults.shuts_down_at = Some(now + SHUTDOWN_DURATION);
-            (guest.stopped_on_purpose, guest.stopped_from_inside) = (true, true);
+            guest.stopped_on_purpose = true;
+            guest.stopped_from_inside = true;
         }
         VmFault::Backup => guest.lock = Some("backup".to_owned()),
         // A machine that is off cannot be paused, and a paused machine cannot hang.
-        VmFault::Halted(state) if node.machine != MachineState::Off => (node.machine, guest.was_reset) = (state, false),
+        VmFault::Halted(state) if node.machine != MachineState::Off => {
+            node.machine = state;
+            guest.was_reset = false;
+        }
         VmFault::Reset if node.machine != MachineState::Off => reset_paused(node, guest, now),
         VmFault::Spinning if node.machine == MachineState::Up => {
-            (node.machine, guest.spinning) = (MachineState::Hung, true)
+            node.machine = MachineState::Hung;
+            guest.spinning = true;
         }
         VmFault::QemuHung if node.machine == MachineState::Up => {
-            (node.machine, guest.qemu_hung) = (MachineState::Hung, true)
+            node.machine = MachineState::Hung;
+            guest.qemu_hung = true;
         }
         _ => {}
     }
@@ -340,7 +356,9 @@ fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: 
 fn clear_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
     match fault {
         VmFault::Stopped { .. } | VmFault::ShutDown => {
-            (guest.stopped_on_purpose, guest.stopped_from_inside, node.faults.shuts_down_at) = (false, false, None);
+            guest.stopped_on_purpose = false;
+            guest.stopped_from_inside = false;
+            node.faults.shuts_down_at = None;
             if node.machine == MachineState::Off {
                 node.reboot(now);
             }
@@ -358,7 +376,8 @@ fn clear_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: V
 /// Resets a paused machine. Everything that ran in it is gone, and it stays paused until it is resumed.
 fn reset_paused(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
     node.reboot(now);
-    (node.machine, guest.was_reset) = (MachineState::Paused, true);
+    node.machine = MachineState::Paused;
+    guest.was_reset = true;
 }
 
 /// Resumes a machine. It continues where it was paused; after a reset it boots.
@@ -377,7 +396,9 @@ fn apply_vm_operation(
     let refused = |reason: String| (Duration::from_secs(1), StepOutcome::Refused(reason));
     let done = |detail: &str| (Duration::from_millis(300), StepOutcome::Done(detail.to_owned()));
     // On Proxmox VE, the refusal is in the result of the task.
-    if let Some(lock) = guest.lock.as_ref().filter(|lock| operation != VmOperation::Resume || *lock != "backup") {
+    if let Some(lock) = &guest.lock
+        && (operation != VmOperation::Resume || lock != "backup")
+    {
         return refused(format!("VM is locked ({lock})"));
     }
     if guest.qemu_hung && matches!(operation, VmOperation::Reset | VmOperation::Resume) {
@@ -393,7 +414,9 @@ fn apply_vm_operation(
             done(&format!("cpuunits {before} is {PRIORITY_CPU_UNITS} now; undo: `qm set {id} --cpuunits {before}`"))
         }
         (VmOperation::Start, MachineState::Off) => {
-            (guest.stopped_on_purpose, guest.stopped_from_inside, guest.was_reset) = (false, false, false);
+            guest.stopped_on_purpose = false;
+            guest.stopped_from_inside = false;
+            guest.was_reset = false;
             node.reboot(now);
             done("started")
         }
@@ -434,16 +457,17 @@ fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
         MachineState::Hung | MachineState::Frozen => Some(0.2),
         MachineState::Off | MachineState::Paused | MachineState::DiskFailed => None,
     };
-    let stopped_by = match guest.stopped_on_purpose && !guest.stopped_from_inside {
-        true => VmStopInitiator::User(OPERATOR_USER.to_owned()),
-        false => VmStopInitiator::Guest,
+    let stopped_by = if guest.stopped_on_purpose && !guest.stopped_from_inside {
+        VmStopInitiator::User(OPERATOR_USER.to_owned())
+    } else {
+        VmStopInitiator::Guest
     };
     let off = state == VmState::Stopped;
     VirtualMachine {
         id: VM_ID_BASE + node.number,
         host: guest.host.clone(),
-        qmp_responds: (!off).then_some(!guest.qemu_hung),
-        stopped_by: off.then_some(stopped_by),
+        qmp_responds: if off { None } else { Some(!guest.qemu_hung) },
+        stopped_by: if off { Some(stopped_by) } else { None },
         state,
         lock: guest.lock.clone(),
         task: guest.lock.as_ref().map(|_| "vzdump".to_owned()),

@@ -40,7 +40,7 @@ const FIRST_VICTIMS: [usize; 3] = [0, 2, 3];
 impl SimulatedNode {
     /// Makes the machine too small for its workload, or enlarges it as an operator would.
     pub(super) fn set_small(&mut self, small: bool, now: MonotonicTime) {
-        self.faults.small_since = small.then_some(now);
+        self.faults.small_since = if small { Some(now) } else { None };
         self.memory_bytes = if small { SMALL_BYTES } else { self.memory_bytes.max(ENLARGED_BYTES) };
     }
 
@@ -72,20 +72,20 @@ impl SimulatedNode {
             process: APISERVER.to_owned(),
             rss_bytes: TASKS[0].1 * MIB,
             age: now.since(*at),
-            report: (self.oom_kills.last() == Some(at)).then(oom_report),
+            report: if self.oom_kills.last() == Some(at) { Some(oom_report()) } else { None },
         };
         KernelLog { oom_kills: self.oom_kills.iter().map(kill).collect(), ..KernelLog::default() }
     }
 }
 
 fn oom_report() -> OomReport {
-    let users =
+    let consumers =
         TASKS.map(|(name, mib, score_adj)| MemoryConsumer { name: name.to_owned(), bytes: mib * MIB, score_adj });
     OomReport {
         scope: OomScope::Machine,
         limit_bytes: Some(SMALL_BYTES),
         used_bytes: TASKS_MIB * MIB,
-        kill_order: FIRST_VICTIMS.map(|row| users[row].clone()).into(),
-        top_consumers: users.into(),
+        kill_order: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
+        top_consumers: consumers.into(),
     }
 }

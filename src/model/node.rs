@@ -204,10 +204,10 @@ impl SimulatedNode {
 
     /// Whether the API server is ready.
     pub fn is_ready(&self, etcd_serving: bool, now: MonotonicTime) -> bool {
+        let ProcessState::Running(since) = self.apiserver else { return false };
         // An API server that connected to etcd before the certificate expired stays connected.
-        let connected = |since: MonotonicTime| self.faults.etcd_expired_at.is_none_or(|expiry| since < expiry);
-        let old_enough = matches!(self.apiserver, ProcessState::Running(since) if now.since(since) >= READY_AFTER && connected(since));
-        self.is_up() && old_enough && etcd_serving
+        let connected = self.faults.etcd_expired_at.is_none_or(|expiry| since < expiry);
+        self.is_up() && now.since(since) >= READY_AFTER && connected && etcd_serving
     }
 
     /// How long an API server can grow on a machine that is too small. It differs by node, so that the API servers do
@@ -260,16 +260,19 @@ impl SimulatedNode {
     /// The caller of a restart disconnected after the stop, so Talos does not start the kubelet again.
     pub fn leave_kubelet_stopped(&mut self, now: MonotonicTime) {
         self.kill_kubelet(now);
-        (self.faults.kubelet_stopped, self.faults.kubelet_left_stopped) = (true, true);
+        self.faults.kubelet_stopped = true;
+        self.faults.kubelet_left_stopped = true;
     }
 
     /// Stops everything and reboots.
     pub fn reboot(&mut self, now: MonotonicTime) {
         self.machine = MachineState::Booting(now + BOOT_DURATION);
         self.kill_kubelet(now);
-        (self.etcd, self.apiserver, self.vip_agent) =
-            (ProcessState::Exited(now), ProcessState::Exited(now), ProcessState::Exited(now));
-        (self.faults.runtime_hangs, self.faults.pods_lost) = (false, false);
+        self.etcd = ProcessState::Exited(now);
+        self.apiserver = ProcessState::Exited(now);
+        self.vip_agent = ProcessState::Exited(now);
+        self.faults.runtime_hangs = false;
+        self.faults.pods_lost = false;
         self.oom_kills.clear();
     }
 
@@ -290,7 +293,8 @@ impl SimulatedNode {
         {
             self.machine = MachineState::Up;
             self.booted_at = now;
-            (self.etcd, self.kubelet) = (ProcessState::Running(now), ProcessState::Running(now));
+            self.etcd = ProcessState::Running(now);
+            self.kubelet = ProcessState::Running(now);
             // A boot starts every service, even one that an operator stopped.
             self.faults.kubelet_stopped = false;
         }

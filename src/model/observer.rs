@@ -53,12 +53,16 @@ impl ModelObserver {
         let mut events = Vec::new();
         let quorum = model.nodes.keys().any(|name| model.etcd.is_serving(name));
         if self.quorum.replace(quorum).is_some_and(|was| was != quorum) {
-            events.push(ModelEvent::Quorum(model.etcd.leader.clone().filter(|_| quorum)));
+            let leader = if quorum { model.etcd.leader.clone() } else { None };
+            events.push(ModelEvent::Quorum(leader));
         }
         for (name, node) in &model.nodes {
-            let Some((length, _)) = node.back_off.filter(|(length, _)| *length >= MIN_REPORTED_BACK_OFF) else {
-                self.back_offs.remove(name);
-                continue;
+            let length = match node.back_off {
+                Some((length, _)) if length >= MIN_REPORTED_BACK_OFF => length,
+                _ => {
+                    self.back_offs.remove(name);
+                    continue;
+                }
             };
             if self.back_offs.insert(name.clone(), length) != Some(length) {
                 events.push(ModelEvent::BackOff(name.clone(), length));
@@ -66,7 +70,8 @@ impl ModelObserver {
         }
         let served = model.accepts_writes();
         if self.served.replace(served).is_some_and(|was| was != served) {
-            events.push(ModelEvent::Service(model.vip.holder.clone().filter(|_| served)));
+            let holder = if served { model.vip.holder.clone() } else { None };
+            events.push(ModelEvent::Service(holder));
         }
         events
     }

@@ -125,22 +125,10 @@ impl ClusterModel {
                 failed => failed,
             },
             ProbeKind::TalosStage => {
-                let stage = match (node.faults.upgrading, node.faults.shuts_down_at) {
-                    (true, _) => "upgrading",
-                    (false, Some(_)) => "shutting down",
-                    (false, None) => "running",
-                };
-                (delay, ProbeOutcome::Healthy(ProbeData::TalosStage(stage.to_owned())))
+                (delay, ProbeOutcome::Healthy(ProbeData::TalosStage(machine_stage(node).to_owned())))
             }
             ProbeKind::TalosIdentity => {
-                let member_id = node.etcd.is_running().then_some(node.number);
-                let identity = MachineIdentity {
-                    host_name: name.clone(),
-                    certificate_name: name.clone(),
-                    member_id,
-                    ..MachineIdentity::default()
-                };
-                (delay, ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity)))
+                (delay, ProbeOutcome::Healthy(ProbeData::TalosIdentity(machine_identity(name, node))))
             }
             // An API server responds to every other request as it does to `/readyz`.
             _ if kind.spec().requires == ProbeRequirement::Kubernetes => match self.probe_apiserver(name, node, kind) {
@@ -227,7 +215,7 @@ impl ClusterModel {
             let facts = VipStatus { ready, certificate_sha256, certificate_not_after, ..VipStatus::default() };
             return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Vip(facts)));
         }
-        let failing = match (ready, self.etcd.is_serving(name)) {
+        let failing_checks = match (ready, self.etcd.is_serving(name)) {
             (true, _) => Vec::new(),
             (false, true) => vec!["poststarthook/start-apiextensions-controllers".to_owned()],
             (false, false) => vec!["etcd".to_owned(), "etcd-readiness".to_owned()],
@@ -237,7 +225,7 @@ impl ClusterModel {
         let facts = ApiserverStatus {
             ready,
             live: true,
-            failing_checks: failing,
+            failing_checks,
             latency: delay,
             certificate_sha256,
             certificate_not_after,
@@ -245,34 +233,58 @@ impl ClusterModel {
         (delay, ProbeOutcome::Healthy(ProbeData::Apiserver(facts)))
     }
 
+    /// The back-off that the kubelet's log shows. A hung kubelet logs nothing.
+    fn logged_back_off(&self, node: &SimulatedNode) -> Option<CrashLoopBackOff> {
+        let (length, started) = node.back_off?;
+        if length < Duration::from_secs(10) || !node.kubelet.is_running() {
+            return None;
+        }
+        let elapsed = self.now.since(started);
+        let last_ms = elapsed.as_millis() % BACK_OFF_LOG_INTERVAL.as_millis();
+        Some(CrashLoopBackOff {
+            length,
+            first_logged_ago: elapsed,
+            last_logged_ago: Duration::from_millis(u64::try_from(last_ms).unwrap_or(0)),
+        })
+    }
+
     fn kubelet_log(&self, node: &SimulatedNode) -> KubeletLog {
-        // A hung kubelet logs nothing, not even its back-off.
-        let wait = node.back_off.filter(|(length, _)| *length >= Duration::from_secs(10) && node.kubelet.is_running());
-        let back_off = wait.map(|(length, started)| {
-            let elapsed = self.now.since(started);
-            let last_ms = elapsed.as_millis() % BACK_OFF_LOG_INTERVAL.as_millis();
-            CrashLoopBackOff {
-                length,
-                first_logged_ago: elapsed,
-                last_logged_ago: Duration::from_millis(u64::try_from(last_ms).unwrap_or(0)),
-            }
-        });
+        let back_off = self.logged_back_off(node);
         let pull_fails = node.faults.image_unavailable
             && node.kubelet.is_running()
             && matches!(node.apiserver, ProcessState::Exited(_));
-        let pod_error = pull_fails.then(|| PodStartFailure {
-            kind: PodStartProblem::Image,
-            message: "Back-off pulling image \"registry.k8s.io/kube-apiserver:v1.34.4\"".to_owned(),
-            age: Duration::ZERO,
-        });
-        let exit = match node.apiserver {
+        let pod_failure = if pull_fails {
+            Some(PodStartFailure {
+                kind: PodStartProblem::Image,
+                message: "Back-off pulling image \"registry.k8s.io/kube-apiserver:v1.34.4\"".to_owned(),
+                age: Duration::ZERO,
+            })
+        } else {
+            None
+        };
+        let last_exit = match node.apiserver {
             ProcessState::Exited(at) => {
                 Some(ContainerExit { cause: node.exit_cause, log_line: String::new(), age: self.now.since(at) })
             }
             _ => None,
         };
-        KubeletLog { back_off, pod_failure: pod_error, last_exit: exit }
+        KubeletLog { back_off, pod_failure, last_exit }
     }
+}
+
+fn machine_stage(node: &SimulatedNode) -> &'static str {
+    if node.faults.upgrading {
+        "upgrading"
+    } else if node.faults.shuts_down_at.is_some() {
+        "shutting down"
+    } else {
+        "running"
+    }
+}
+
+fn machine_identity(name: &NodeName, node: &SimulatedNode) -> MachineIdentity {
+    let member_id = if node.etcd.is_running() { Some(node.number) } else { None };
+    MachineIdentity { host_name: name.clone(), certificate_name: name.clone(), member_id, ..MachineIdentity::default() }
 }
 
 fn expired_certificate() -> ProbeFailure {
@@ -327,9 +339,10 @@ fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: VipMode) -> Vec<P
         running: !matches!(process, ProcessState::Exited(_)),
     };
     let apiserver = container(APISERVER, format!("uid-{}", node.number), node.container_count, node.apiserver);
-    let kube_vip = (vip_mode == VipMode::KubeVip).then(|| {
-        let name = RestartableContainer::KubeVip.name();
-        container(name, format!("uid-{name}-{}", node.number), node.vip_agent_count, node.vip_agent)
-    });
-    std::iter::once(apiserver).chain(kube_vip).collect()
+    if vip_mode != VipMode::KubeVip {
+        return vec![apiserver];
+    }
+    let name = RestartableContainer::KubeVip.name();
+    let kube_vip = container(name, format!("uid-{name}-{}", node.number), node.vip_agent_count, node.vip_agent);
+    vec![apiserver, kube_vip]
 }

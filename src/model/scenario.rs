@@ -63,10 +63,12 @@ impl Scenario {
     pub fn build_model(&self, seed: u64) -> ClusterModel {
         let mut model = ClusterModel::healthy(3, self.vip_mode, seed);
         // A machine that turns out too small has been so from the start.
-        for fault in
-            self.events.iter().flat_map(|event| &event.faults).filter(|fault| fault.kind == FaultKind::SmallMachine)
-        {
-            model.nodes.get_mut(&fault.node).into_iter().for_each(|node| node.memory_bytes = SMALL_BYTES);
+        for fault in self.events.iter().flat_map(|event| &event.faults) {
+            if fault.kind == FaultKind::SmallMachine
+                && let Some(node) = model.nodes.get_mut(&fault.node)
+            {
+                node.memory_bytes = SMALL_BYTES;
+            }
         }
         match self.on_hypervisor {
             Some(colocated) => model.on_hypervisor(colocated),
@@ -229,7 +231,7 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
         name: name.to_owned(),
         description: format!("on {node}, {role}: {}{suffix}", kind.description()),
         vip_mode: VipMode::KubeVip,
-        on_hypervisor: kind.is_hypervisor_fault().then_some(1),
+        on_hypervisor: if kind.is_hypervisor_fault() { Some(1) } else { None },
         events: vec![
             injection,
             event(duration_s, false, kind, &[node], &format!("the rehearsal ends {name} on {node}")),

@@ -23,8 +23,8 @@ impl ClusterModel {
         let lost = small.is_some_and(|since| self.now.since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
         self.flapping_worker.small = small.is_some();
         if lost != self.flapping_worker.is_lost() {
-            (self.flapping_worker.changes, self.flapping_worker.changed_at) =
-                (self.flapping_worker.changes + 1, self.now);
+            self.flapping_worker.changes += 1;
+            self.flapping_worker.changed_at = self.now;
         }
     }
 
@@ -32,7 +32,7 @@ impl ClusterModel {
     pub(crate) fn new_workloads(&self) -> NewWorkloads {
         let within = ProbeKind::EtcdWorkloads.interval();
         let is_new = self.small_since().is_some_and(|since| self.now.since(since) < within);
-        let names = is_new.then(|| "Helm release monitoring/stack".to_owned()).into_iter().collect();
+        let names = if is_new { vec!["Helm release monitoring/stack".to_owned()] } else { Vec::new() };
         NewWorkloads { names, more: 0, within }
     }
 
@@ -41,16 +41,16 @@ impl ClusterModel {
     }
 
     pub(crate) fn workers(&self) -> WorkerPool {
-        let FlappingWorker { changes, changed_at: changed, small } = self.flapping_worker;
+        let FlappingWorker { changes, changed_at, small } = self.flapping_worker;
         let lost = self.flapping_worker.is_lost();
-        let changed_ago = self.now.since(changed);
+        let changed_ago = self.now.since(changed_at);
         let ago = if lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
         let kill = OomKill { process: "kubelet".to_owned(), age: ago, ..OomKill::default() };
         let machine = WorkerMachine {
             memory_total_bytes: if small { 2 * GIB } else { 4 * GIB },
             memory_available_bytes: if small { GIB / 4 } else { 2 * GIB },
             booted_ago: WorkerPool::HISTORY_WINDOW,
-            oom_kills: small.then_some(kill).into_iter().collect(),
+            oom_kills: if small { vec![kill] } else { Vec::new() },
             status_versions: Some((STATUS_VERSION, STATUS_VERSION + changes)),
         };
         let name = "worker1".to_owned();
@@ -64,11 +64,11 @@ impl ClusterModel {
             machine: Some(machine),
             ..WorkerNode::default()
         };
-        let unhealthy = (changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW).then_some(first);
+        let changed_recently = changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW;
         WorkerPool {
             total: Some(WORKER_COUNT),
             lost: lost.into(),
-            unhealthy: unhealthy.into_iter().collect(),
+            unhealthy: if changed_recently { vec![first] } else { Vec::new() },
             ..WorkerPool::default()
         }
     }

@@ -21,7 +21,7 @@ use defib_engine::settings::{ClusterSettings, OperatingMode};
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::ClusterModel;
-use super::node::ProcessState;
+use super::node::{ProcessState, SimulatedNode};
 use super::probes::is_newer_than_seeds;
 use super::vip::VipMode;
 use defib_engine::schedule::ProbeSchedule;
@@ -80,10 +80,10 @@ enum QueuedEvent {
 /// be allowed is allowed.
 pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
-    let sources = ProbeKind::common().filter(|kind| *kind != ProbeKind::Canary);
+    let probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Canary);
     let cluster = ClusterSettings {
         nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
-        enabled_probes: sources.collect(),
+        enabled_probes: probes.collect(),
         allowed_playbooks: playbooks
             .iter()
             .filter(|playbook| !playbook.is_manual_only())
@@ -102,18 +102,18 @@ pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>)
 
 /// Adds the probes of the hypervisor to these clusters. Only for models that have one.
 pub fn enable_hypervisor_probes(settings: &mut FleetSettings) {
-    let hypervisor = || ProbeKind::requiring(ProbeRequirement::Hypervisor);
-    settings.clusters.values_mut().for_each(|cluster| cluster.enabled_probes.extend(hypervisor()));
+    for cluster in settings.clusters.values_mut() {
+        cluster.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor));
+    }
 }
 
 /// Keeps only the probes that a talosconfig alone enables. defib then queries etcd through Talos.
 pub fn restrict_to_talos_probes(settings: &mut FleetSettings) {
     let needs_etcd_credential =
         |kind: &ProbeKind| matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics);
-    settings
-        .clusters
-        .values_mut()
-        .for_each(|cluster| cluster.enabled_probes.retain(|kind| !needs_etcd_credential(kind)));
+    for cluster in settings.clusters.values_mut() {
+        cluster.enabled_probes.retain(|kind| !needs_etcd_credential(kind));
+    }
 }
 
 impl SimulatedWorld {
@@ -160,7 +160,9 @@ impl SimulatedWorld {
             }
         }
         let mut events = Vec::new();
-        while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= self.now) {
+        while let Some(entry) = self.queue.first_entry()
+            && entry.key().0 <= self.now
+        {
             match entry.remove() {
                 QueuedEvent::Engine(event) => events.push(event),
                 QueuedEvent::ProbeResult(index, observation) if self.is_stalled(&observation) => {
@@ -219,21 +221,16 @@ impl SimulatedWorld {
     fn send(&mut self, index: usize) {
         let Some((target, kind)) = self.probes.get(index).cloned() else { return };
         self.in_flight.insert(index, false);
-        let sent = self.now;
+        let sent_at = self.now;
         let (mut delay, mut outcome) = self.model.probe(&target, kind);
         let relayed = self.talos_only && kind.spec().requires == ProbeRequirement::EtcdOrTalos;
         if relayed {
             (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
         }
         let path = if relayed { ProbePath::Talos } else { kind.spec().path };
-        let answered_at = sent + delay;
-        self.enqueue(
-            answered_at,
-            QueuedEvent::ProbeResult(
-                index,
-                Observation { target, path, kind, sent_at: sent, finished_at: answered_at, outcome },
-            ),
-        );
+        let finished_at = sent_at + delay;
+        let observation = Observation { target, path, kind, sent_at, finished_at, outcome };
+        self.enqueue(finished_at, QueuedEvent::ProbeResult(index, observation));
     }
 
     /// Simulates Talos relaying the response of its local etcd member. If the member fails, Talos waits for it. The
@@ -272,9 +269,12 @@ impl SimulatedWorld {
             return self.model.run_vm_operation(&step.node, *operation);
         }
         let step = &SimulatedStep { node: self.model.resolve(&step.node).clone(), ..step.clone() };
-        let Some(node) = self.model.nodes.get_mut(&step.node).filter(|node| node.is_up() && !hidden) else {
-            let reason = format!("cannot dial {}: connect-timeout", step.node);
-            return (Duration::from_secs(1), StepOutcome::Failed(reason));
+        let node = match self.model.nodes.get_mut(&step.node) {
+            Some(node) if node.is_up() && !hidden => node,
+            _ => {
+                let reason = format!("cannot dial {}: connect-timeout", step.node);
+                return (Duration::from_secs(1), StepOutcome::Failed(reason));
+            }
         };
         let rejects_credentials = node.faults.rejects_credentials;
         let refused =
@@ -314,22 +314,7 @@ impl SimulatedWorld {
                 }
                 (Duration::from_millis(300), StepOutcome::Done("started".to_owned()))
             }
-            Action::RestartContainer { container, .. } => {
-                let (process, listed) = match container {
-                    RestartableContainer::KubeApiserver => (node.apiserver, true),
-                    // No container holds Talos's own VIP.
-                    RestartableContainer::KubeVip => (node.vip_agent, self.model.vip.mode == VipMode::KubeVip),
-                };
-                if !listed || matches!(process, ProcessState::Exited(_)) {
-                    let reason = format!("no container {} runs", container.name());
-                    return (Duration::from_millis(200), StepOutcome::Failed(reason));
-                }
-                match container {
-                    RestartableContainer::KubeApiserver => node.kill_apiserver(now),
-                    RestartableContainer::KubeVip => node.kill_vip_agent(now),
-                }
-                (Duration::from_secs(1), StepOutcome::Done("stopped".to_owned()))
-            }
+            Action::RestartContainer { container, .. } => stop_container(node, container, self.model.vip.mode, now),
             Action::Vm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),
             Action::RebootNode { .. } => {
                 node.reboot(now);
@@ -345,7 +330,9 @@ impl SimulatedWorld {
             let reason = format!("{name} does not answer: response-timeout; so far: nothing was changed");
             return (Duration::from_secs(5), StepOutcome::Failed(reason));
         }
-        self.model.nodes.values_mut().for_each(|node| node.faults.no_space = false);
+        for node in self.model.nodes.values_mut() {
+            node.faults.no_space = false;
+        }
         (Duration::from_secs(20), StepOutcome::Done("compacted, defragmented, disarmed".to_owned()))
     }
 
@@ -353,6 +340,29 @@ impl SimulatedWorld {
         self.sequence += 1;
         self.queue.insert((at, self.sequence), item);
     }
+}
+
+/// Stops a container, which the kubelet then restarts.
+fn stop_container(
+    node: &mut SimulatedNode,
+    container: &RestartableContainer,
+    vip_mode: VipMode,
+    now: MonotonicTime,
+) -> (Duration, StepOutcome) {
+    let (process, listed) = match container {
+        RestartableContainer::KubeApiserver => (node.apiserver, true),
+        // No container holds Talos's own VIP.
+        RestartableContainer::KubeVip => (node.vip_agent, vip_mode == VipMode::KubeVip),
+    };
+    if !listed || matches!(process, ProcessState::Exited(_)) {
+        let reason = format!("no container {} runs", container.name());
+        return (Duration::from_millis(200), StepOutcome::Failed(reason));
+    }
+    match container {
+        RestartableContainer::KubeApiserver => node.kill_apiserver(now),
+        RestartableContainer::KubeVip => node.kill_vip_agent(now),
+    }
+    (Duration::from_secs(1), StepOutcome::Done("stopped".to_owned()))
 }
 
 /// Every probe that the settings allow.
