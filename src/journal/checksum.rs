@@ -16,8 +16,11 @@ const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 /// Returns the checksum of the first `columns` columns. Skips NULL columns, so that a column can be added later.
 fn row_checksum(row: &Row<'_>, columns: usize) -> rusqlite::Result<i64> {
     let mut hash = FNV_OFFSET_BASIS;
-    let mut hash_bytes =
-        |bytes: &[u8]| bytes.iter().for_each(|byte| hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME));
+    let mut hash_bytes = |bytes: &[u8]| {
+        for byte in bytes {
+            hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
+        }
+    };
     for column in 0..columns {
         let value = row.get_ref(column)?;
         if value != ValueRef::Null {

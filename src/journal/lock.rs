@@ -37,7 +37,7 @@ impl WriterLock {
 /// directory is missing or unreadable, or if a writer that has just started has not written its PID yet.
 pub fn writer_pid(dir: &Path) -> Option<u32> {
     let mut file = File::open(dir.join(LOCK_FILE)).ok()?;
-    is_held(&file).ok()?.then(|| read_pid(&mut file)).flatten()
+    if is_held(&file).ok()? { read_pid(&mut file) } else { None }
 }
 
 /// Tries to take the lock and returns whether that worked. Readers that query the writer's PID never make it fail.

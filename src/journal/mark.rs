@@ -22,7 +22,7 @@ use super::error::{JournalError, JournalLoss};
 
 /// The mark's file name inside the journal's directory.
 const INSIDE_FILE: &str = "journal.mark";
-/// The base directory of a relative `journal_id` in `/etc/defib/defib.yaml`: now, and in the first version.
+/// The base directory of a relative `journal` in `/etc/defib/defib.yaml`: now, and in the first version.
 const BASE_DIRS: (&str, &str) = ("/var/lib/defib", "/etc/defib");
 
 /// The journal's id, and how many binding entries it has had.
@@ -36,6 +36,12 @@ impl JournalPosition {
     pub(super) fn load(connection: &Connection) -> rusqlite::Result<JournalPosition> {
         let from_row = |row: &rusqlite::Row<'_>| Ok(JournalPosition { journal_id: row.get(0)?, writes: row.get(1)? });
         connection.query_row("SELECT journal, writes FROM stand", [], from_row)
+    }
+
+    /// Parses the contents of a mark file.
+    fn parse(text: &str) -> Option<JournalPosition> {
+        let (journal_id, writes) = text.trim_end().split_once(' ')?;
+        Some(JournalPosition { journal_id: journal_id.to_owned(), writes: writes.parse().ok()? })
     }
 
     /// Gives the journal a new id, so that no copy of it is accepted in its place.
@@ -60,7 +66,7 @@ pub(super) struct HighWaterMark {
 }
 
 impl HighWaterMark {
-    /// The mark of the journal in this directory: `journal.mark` beside `journal_id`.
+    /// The mark of the journal in this directory: `journal.mark` beside `journal`.
     pub(super) fn for_dir(dir: &Path) -> HighWaterMark {
         let mut name = dir.file_name().unwrap_or("journal".as_ref()).to_owned();
         name.push(".mark");
@@ -75,8 +81,9 @@ impl HighWaterMark {
 
     /// Returns the legacy directory if it has a journal, or may have one that this user cannot see.
     fn legacy_journal_dir(&self) -> Option<&PathBuf> {
-        let has_journal = |old: &&PathBuf| old.is_dir() && !matches!(old.join(JOURNAL_FILE).try_exists(), Ok(false));
-        self.legacy_dir.as_ref().filter(has_journal)
+        let dir = self.legacy_dir.as_ref()?;
+        let may_have_journal = dir.is_dir() && !matches!(dir.join(JOURNAL_FILE).try_exists(), Ok(false));
+        if may_have_journal { Some(dir) } else { None }
     }
 
     /// Returns a warning if the legacy directory has another journal. A link from there is the same journal.
@@ -84,15 +91,15 @@ impl HighWaterMark {
         let inode =
             |dir: &Path| fs::metadata(dir.join(JOURNAL_FILE)).ok().map(|metadata| (metadata.dev(), metadata.ino()));
         let old = self.legacy_dir.as_ref()?;
-        let differs = inode(old)? != inode(dir)?;
+        if inode(old)? == inode(dir)? {
+            return None;
+        }
         let old = old.display();
         let new = dir.display();
-        differs.then(|| {
-            format!(
-                "there are two journals. defib uses {new}, so the pauses, limits and stops in {old} do not bind. If \
+        Some(format!(
+            "there are two journals. defib uses {new}, so the pauses, limits and stops in {old} do not bind. If \
                  that one is newer, stop defib and move it here. Otherwise delete it"
-            )
-        })
+        ))
     }
 
     /// Returns what the journal has lost according to the mark; `None` if nothing is missing. `found` is the position
@@ -102,18 +109,16 @@ impl HighWaterMark {
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(self
-                    .legacy_journal_dir()
-                    .filter(|_| found.is_none())
-                    .cloned()
-                    .map(JournalLoss::InLegacyDir));
+                if found.is_some() {
+                    return Ok(None);
+                }
+                return Ok(self.legacy_journal_dir().cloned().map(JournalLoss::InLegacyDir));
             }
             Err(error) => return Err(JournalError::io("read", file)(error)),
         };
-        let marked = text.trim_end().split_once(' ').and_then(|(journal, writes)| {
-            Some(JournalPosition { journal_id: journal.to_owned(), writes: writes.parse().ok()? })
-        });
-        let Some(marked) = marked else { return Ok(Some(JournalLoss::MarkDamaged(file.clone()))) };
+        let Some(marked) = JournalPosition::parse(&text) else {
+            return Ok(Some(JournalLoss::MarkDamaged(file.clone())));
+        };
         Ok(match found {
             // The journal never had a binding entry, so nothing is lost.
             _ if marked.writes == 0 => None,

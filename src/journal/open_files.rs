@@ -27,11 +27,12 @@ struct FileIdentity {
 impl OpenFiles {
     /// Records the device, inode and length of these files.
     pub(super) fn capture(paths: impl IntoIterator<Item = PathBuf>) -> Result<OpenFiles, JournalError> {
-        let identity = |path: PathBuf| {
+        let mut identities = Vec::new();
+        for path in paths {
             let (inode, bytes) = stat(&path).map_err(JournalError::io("look at", &path))?;
-            Ok(FileIdentity { path, inode, bytes })
-        };
-        paths.into_iter().map(identity).collect::<Result<_, _>>().map(OpenFiles)
+            identities.push(FileIdentity { path, inode, bytes });
+        }
+        Ok(OpenFiles(identities))
     }
 
     /// Checks that the files are still in their place, and have not shrunk.
@@ -50,7 +51,9 @@ impl OpenFiles {
 
     /// Resets the lengths after the writer itself has truncated the write-ahead log.
     pub(super) fn allow_shrink(&mut self) {
-        self.0.iter_mut().for_each(|identity| identity.bytes = 0);
+        for identity in &mut self.0 {
+            identity.bytes = 0;
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! creates a file in the directory of defib's own user, that user becomes its owner, so that the daemon still works
 //! after `sudo defib recover`. A root-owned directory that defib writes through its group, as Kubernetes creates for
 //! `fsGroup`, is left as it is. Does not protect the parent directory: its owner can move the journal away, which
-//! `mark` and `in_use` detect.
+//! `mark` and `open_files` detect.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
@@ -34,7 +34,9 @@ pub(super) fn secure_dir(dir: &Path, files: &[&str]) -> Result<(), JournalError>
             Ok(metadata) if !trusted.contains(&metadata.uid()) => {
                 return Err(JournalError::WrongOwner { path: file, owner: metadata.uid() });
             }
-            Ok(_) => drop(restrict_mode(&file, 0o600)?),
+            Ok(_) => {
+                restrict_mode(&file, 0o600)?;
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(JournalError::io("look at", &file)(error)),
         }

@@ -65,9 +65,12 @@ impl UnreadableRows {
 
     /// `2 of \`record\` (seq 7, 4)`; `None` if all rows could be read.
     pub fn describe(&self, table: &str, id_column: &str) -> Option<String> {
+        if self.count == 0 {
+            return None;
+        }
         let newest: Vec<String> = self.newest.iter().map(ToString::to_string).collect();
         let more = if self.count > newest.len() as u64 { ", …" } else { "" };
-        (self.count > 0).then(|| format!("{} of `{table}` ({id_column} {}{more})", self.count, newest.join(", ")))
+        Some(format!("{} of `{table}` ({id_column} {}{more})", self.count, newest.join(", ")))
     }
 }
 
@@ -109,17 +112,17 @@ impl RecordFilter<'_> {
         let mut values: Vec<Value> = Vec::new();
         if let Some(cluster) = self.cluster {
             filter.push_str(if self.include_process_records { " AND (cluster = ''" } else { " AND (0" });
-            for StoredName { name, after_seq: after, before_seq: before } in
-                renames.stored_names(cluster).into_iter().take(MAX_STORED_NAMES)
-            {
+            let stored_names = renames.stored_names(cluster).into_iter().take(MAX_STORED_NAMES);
+            for StoredName { name, after_seq, before_seq } in stored_names {
                 filter.push_str(" OR (cluster = ? AND seq > ? AND seq < ?)");
-                values.extend([Value::Text(name), Value::Integer(after), Value::Integer(before)]);
+                values.extend([Value::Text(name), Value::Integer(after_seq), Value::Integer(before_seq)]);
             }
             filter.push(')');
         }
-        for (operator, kinds) in
-            [("IN", kinds), ("NOT IN", self.excluded_kinds)].into_iter().filter(|(_, kinds)| !kinds.is_empty())
-        {
+        for (operator, kinds) in [("IN", kinds), ("NOT IN", self.excluded_kinds)] {
+            if kinds.is_empty() {
+                continue;
+            }
             filter.push_str(&format!(" AND kind {operator} ({})", vec!["?"; kinds.len()].join(", ")));
             values.extend(kinds.iter().map(|kind| Value::Text((*kind).to_owned())));
         }
@@ -198,8 +201,10 @@ impl JournalReader {
         let limit = limit.min(MAX_PAGE_ROWS);
         let columns = self.columns(RECORD_READ_COLUMNS);
         let query = format!("SELECT {columns} FROM record WHERE {filter} ORDER BY seq DESC LIMIT {limit}");
-        let mut page = self.query_page(&query, values, |row| row::read_record(row).map(|record| (record, true)))?;
-        page.rows.iter_mut().for_each(|row| renames.apply(row));
+        let mut page = self.query_record_page(&query, values)?;
+        for row in &mut page.rows {
+            renames.apply(row);
+        }
         Ok(page)
     }
 
@@ -222,7 +227,7 @@ impl JournalReader {
         let columns = self.columns(RECORD_READ_COLUMNS);
         let query =
             format!("SELECT {columns} FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT {MAX_PAGE_ROWS}");
-        let page = self.query_page(&query, Vec::new(), |row| row::read_record(row).map(|record| (record, true)))?;
+        let page = self.query_record_page(&query, Vec::new())?;
         Ok(ClusterRenames::new(page.rows.into_iter().rev()))
     }
 
@@ -232,7 +237,7 @@ impl JournalReader {
     /// Fails if SQLite does.
     pub fn record(&self, seq: i64) -> Result<RowPage<RecordRow>, JournalError> {
         let query = format!("SELECT {} FROM record WHERE seq = ?", self.columns(RECORD_READ_COLUMNS));
-        self.query_page(&query, vec![Value::Integer(seq)], |row| row::read_record(row).map(|record| (record, true)))
+        self.query_record_page(&query, vec![Value::Integer(seq)])
     }
 
     /// The newest intents, newest first: at most `limit`.
@@ -283,6 +288,10 @@ impl JournalReader {
     pub(super) fn immutable_for_test(dir: &Path) -> rusqlite::Result<JournalReader> {
         let file = dir.join(JOURNAL_FILE);
         Ok(JournalReader { connection: open_immutable(&file)?, file, version: schema::MACHINES_SINCE })
+    }
+
+    fn query_record_page(&self, query: &str, values: Vec<Value>) -> Result<RowPage<RecordRow>, JournalError> {
+        self.query_page(query, values, |row| row::read_record(row).map(|record| (record, true)))
     }
 
     /// `read` returns the row if it can be shown, and whether it is intact. The last column is the row's number.

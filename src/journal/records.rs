@@ -3,7 +3,9 @@
 
 use defib_base::clock::BootTime;
 use defib_engine::finding::FindingKey;
-use defib_engine::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent, StepOutcome as Ending};
+use defib_engine::record::{
+    JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent, StepOutcome, UnresolvedFindings,
+};
 use defib_engine::regression::{Regression, RegressionKind};
 use defib_engine::route::ApiRoute;
 use defib_engine::time::UnixMs;
@@ -26,28 +28,28 @@ pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootTime>) -> WriteBat
 }
 
 /// The outcome of a step, for its intent's row.
-pub fn outcome_row(step: &StepId, step_outcome: &Ending, at: UnixMs) -> OutcomeRow {
+pub fn outcome_row(step: &StepId, step_outcome: &StepOutcome, at: UnixMs) -> OutcomeRow {
     let outcome = match step_outcome {
-        Ending::Done(_) => IntentOutcome::Done,
-        Ending::Failed(_) => IntentOutcome::Failed,
-        Ending::Refused(_) => IntentOutcome::Refused,
-        Ending::Unknown(_) => IntentOutcome::Unknown,
-        Ending::Withdrawn(_) => IntentOutcome::Withdrawn,
+        StepOutcome::Done(_) => IntentOutcome::Done,
+        StepOutcome::Failed(_) => IntentOutcome::Failed,
+        StepOutcome::Refused(_) => IntentOutcome::Refused,
+        StepOutcome::Unknown(_) => IntentOutcome::Unknown,
+        StepOutcome::Withdrawn(_) => IntentOutcome::Withdrawn,
     };
     OutcomeRow { step: step.0.clone(), outcome, detail: step_outcome.detail().to_owned(), ended_at_ms: at.0 }
 }
 
-fn intent_row(intent_row: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
+fn intent_row(intent: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
     IntentRow {
-        step: intent_row.step.0.clone(),
-        run: intent_row.run.clone(),
-        incident: intent_row.incident.clone(),
-        cluster: intent_row.cluster.clone(),
-        playbook: intent_row.playbook.clone(),
-        action: intent_row.action.to_string(),
-        node: intent_row.node.clone(),
-        class: intent_row.class.to_string(),
-        reserved_at_ms: intent_row.reserved_at.0,
+        step: intent.step.0.clone(),
+        run: intent.run.clone(),
+        incident: intent.incident.clone(),
+        cluster: intent.cluster.clone(),
+        playbook: intent.playbook.clone(),
+        action: intent.action.to_string(),
+        node: intent.node.clone(),
+        class: intent.class.to_string(),
+        reserved_at_ms: intent.reserved_at.0,
         reserved_boot: boot.cloned(),
         outcome: None,
         detail: None,
@@ -62,31 +64,21 @@ pub fn process_record(body: RecordBody, at: UnixMs) -> NewRecord {
 
 /// Converts one record to a row. `boot` is the machine's current uptime, from which a command's age is measured.
 pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
-    let body = match record {
-        JournalRecord::Finding {
-            key,
-            opened,
-            flapping: passes,
-            text,
-            vm_id: vm,
-            busiest_guest_id: neighbour,
-            template_vars: values,
-        } => {
-            let FindingRef { finding, scope } = finding_ref(key);
-            let change = condition_change(*opened);
-            let text = text.clone();
-            let passes = *passes;
-            let vm = *vm;
-            let neighbour = *neighbour;
+    NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body: record_body(record, cluster, boot) }
+}
+
+fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootTime>) -> RecordBody {
+    match record {
+        JournalRecord::Finding { key, opened, flapping, text, vm_id, busiest_guest_id, template_vars } => {
             RecordBody::Finding(body::FindingBody {
-                finding,
-                scope,
-                change,
-                flapping: passes,
-                text,
-                vm_id: vm,
-                busiest_guest_id: neighbour,
-                template_vars: values.clone(),
+                finding: key.rule.to_owned(),
+                scope: key.subject.to_string(),
+                change: condition_change(*opened),
+                flapping: *flapping,
+                text: text.clone(),
+                vm_id: *vm_id,
+                busiest_guest_id: *busiest_guest_id,
+                template_vars: template_vars.clone(),
             })
         }
         JournalRecord::Incident { incident, state, root, findings, text } => RecordBody::Incident(body::IncidentBody {
@@ -104,7 +96,7 @@ pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&B
             raised,
             text,
             unblock_condition,
-            not_applicable: elsewhere,
+            not_applicable,
             lacks_permission,
         } => RecordBody::Blocker(body::BlockerBody {
             playbook: playbook.clone(),
@@ -113,52 +105,64 @@ pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&B
             change: condition_change(*raised),
             text: text.clone(),
             unblock_condition: unblock_condition.clone(),
-            not_applicable: *elsewhere,
+            not_applicable: *not_applicable,
             lacks_permission: *lacks_permission,
         }),
-        JournalRecord::Announced { run, playbook, node, text } => RecordBody::Announced(body::AnnouncedBody {
-            run: run.clone(),
-            playbook: playbook.clone(),
-            node: node.clone(),
-            text: text.clone(),
-        }),
-        JournalRecord::Decision { run, incident, playbook, node, operator: by, passed_checks: passed, unproven } => {
+        JournalRecord::Announced { run, playbook, node, text } => announced_body(run, playbook, node, text),
+        JournalRecord::Decision { run, incident, playbook, node, operator, passed_checks, unproven } => {
             RecordBody::Decision(body::DecisionBody {
                 run: run.clone(),
                 incident: incident.clone(),
                 playbook: playbook.clone(),
                 node: node.clone(),
-                operator: by.clone(),
+                operator: operator.clone(),
                 unproven: *unproven,
-                passed_checks: passed
-                    .iter()
-                    .map(|(check, text)| body::PassedCheckEntry { check: (*check).to_owned(), text: text.clone() })
-                    .collect(),
+                passed_checks: passed_checks.iter().map(|(check, text)| passed_check(check, text)).collect(),
             })
         }
-        JournalRecord::Outcome { run, step, action, outcome } => RecordBody::Outcome(body::OutcomeBody {
-            run: run.clone(),
-            step: step.0.clone(),
-            action: action.clone(),
-            outcome: outcome.name().to_owned(),
-            text: outcome.detail().to_owned(),
-        }),
-        JournalRecord::Run { run, state, text, unresolved: left } => RecordBody::Run(body::RunBody {
+        JournalRecord::Outcome { run, step, action, outcome } => outcome_body(run, step, action, outcome),
+        JournalRecord::Run { run, state, text, unresolved } => RecordBody::Run(body::RunBody {
             run: run.clone(),
             state: state.to_string(),
             text: text.clone(),
-            unresolved: left.as_ref().map(|left| body::UnresolvedEntry {
-                playbook: left.playbook.clone(),
-                node: left.node.clone(),
-                findings: left.findings.iter().map(finding_ref).collect(),
-            }),
+            unresolved: unresolved.as_ref().map(unresolved_entry),
         }),
         JournalRecord::Changed(changed) => RecordBody::Changed(changed.into()),
         JournalRecord::Harm(harm) => RecordBody::Harm(harm_body(harm, cluster)),
-        JournalRecord::Command { operator: by, command } => RecordBody::Command(command_body(by, command, boot)),
+        JournalRecord::Command { operator, command } => RecordBody::Command(command_body(operator, command, boot)),
         JournalRecord::Route { route, text } => RecordBody::Route(route_body(route, text)),
-    };
-    NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body }
+    }
+}
+
+fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
+    RecordBody::Announced(body::AnnouncedBody {
+        run: run.to_owned(),
+        playbook: playbook.to_owned(),
+        node: node.to_owned(),
+        text: text.to_owned(),
+    })
+}
+
+fn outcome_body(run: &str, step: &StepId, action: &str, outcome: &StepOutcome) -> RecordBody {
+    RecordBody::Outcome(body::OutcomeBody {
+        run: run.to_owned(),
+        step: step.0.clone(),
+        action: action.to_owned(),
+        outcome: outcome.name().to_owned(),
+        text: outcome.detail().to_owned(),
+    })
+}
+
+fn passed_check(check: &str, text: &str) -> body::PassedCheckEntry {
+    body::PassedCheckEntry { check: check.to_owned(), text: text.to_owned() }
+}
+
+fn unresolved_entry(unresolved: &UnresolvedFindings) -> body::UnresolvedEntry {
+    body::UnresolvedEntry {
+        playbook: unresolved.playbook.clone(),
+        node: unresolved.node.clone(),
+        findings: unresolved.findings.iter().map(finding_ref).collect(),
+    }
 }
 
 fn route_body(route: &ApiRoute, text: &str) -> body::RouteBody {
@@ -174,36 +178,36 @@ fn finding_ref(key: &FindingKey) -> FindingRef {
     FindingRef { finding: key.rule.to_owned(), scope: key.subject.to_string() }
 }
 
-fn harm_body(harm_body: &Regression, cluster: &str) -> body::HarmBody {
-    let (lost, before, left) = match harm_body.loss {
-        RegressionKind::Voters { before, remaining: left } => ("voters", Some(before), Some(left)),
+fn harm_body(harm: &Regression, cluster: &str) -> body::HarmBody {
+    let (lost, voters_before, voters_after) = match harm.loss {
+        RegressionKind::Voters { before, remaining } => ("voters", Some(before), Some(remaining)),
         RegressionKind::ApiAvailability => ("service", None, None),
     };
     body::HarmBody {
-        run: harm_body.run.clone(),
-        playbook: harm_body.playbook.clone(),
-        node: harm_body.node.clone(),
+        run: harm.run.clone(),
+        playbook: harm.playbook.clone(),
+        node: harm.node.clone(),
         lost: lost.to_owned(),
-        voters_before: before,
-        voters_after: left,
-        text: harm_body.loss.to_string(),
-        ack_command: harm_body.ack_command(cluster),
+        voters_before,
+        voters_after,
+        text: harm.loss.to_string(),
+        ack_command: harm.ack_command(cluster),
     }
 }
 
-fn command_body(by: &str, command: &RecordedCommand, boot: Option<&BootTime>) -> body::CommandBody {
+fn command_body(operator: &str, command: &RecordedCommand, boot: Option<&BootTime>) -> body::CommandBody {
     let base = body::CommandBody {
-        operator: by.to_owned(),
+        operator: operator.to_owned(),
         boot_id: boot.map(|boot| boot.id.clone()),
         uptime_ms: boot.map(|boot| u64::try_from(boot.uptime.as_millis()).unwrap_or(u64::MAX)),
         ..body::CommandBody::default()
     };
     match command {
-        RecordedCommand::Pause { reason, until, all_clusters: all } => body::CommandBody {
+        RecordedCommand::Pause { reason, until, all_clusters } => body::CommandBody {
             command: body::CommandKind::Pause,
             reason: Some(reason.clone()),
             until_ms: Some(until.0),
-            all_clusters: Some(*all),
+            all_clusters: Some(*all_clusters),
             ..base
         },
         RecordedCommand::Resume => body::CommandBody { command: body::CommandKind::Resume, ..base },
@@ -213,16 +217,14 @@ fn command_body(by: &str, command: &RecordedCommand, boot: Option<&BootTime>) ->
             node: Some(node.clone()),
             ..base
         },
-        RecordedCommand::Recover { run, playbook, node, skip_wait: waive_for, ignore_limits: pass_limits } => {
-            body::CommandBody {
-                command: body::CommandKind::Recover,
-                run: Some(run.clone()),
-                playbook: Some(playbook.clone()),
-                node: Some(node.clone()),
-                skip_wait: Some(*waive_for),
-                ignore_limits: Some(*pass_limits),
-                ..base
-            }
-        }
+        RecordedCommand::Recover { run, playbook, node, skip_wait, ignore_limits } => body::CommandBody {
+            command: body::CommandKind::Recover,
+            run: Some(run.clone()),
+            playbook: Some(playbook.clone()),
+            node: Some(node.clone()),
+            skip_wait: Some(*skip_wait),
+            ignore_limits: Some(*ignore_limits),
+            ..base
+        },
     }
 }

@@ -26,7 +26,7 @@ pub struct StoredName {
 }
 
 impl ClusterRenames {
-    /// Takes the renames from rows of the kind `successors`, the oldest first.
+    /// Takes the renames from [`RecordBody::Successors`] rows, the oldest first.
     pub(super) fn new(rows: impl Iterator<Item = RecordRow>) -> ClusterRenames {
         let rename = |row: RecordRow| match row.body {
             RecordBody::Successors(successors) if !successors.renamed.is_empty() => {
@@ -65,17 +65,18 @@ impl ClusterRenames {
     pub fn stored_names(&self, cluster: &str) -> Vec<StoredName> {
         let mut names = Vec::new();
         let mut name = cluster;
-        let mut before = i64::MAX;
+        let mut before_seq = i64::MAX;
         for RenameRow { seq, successors, .. } in self.0.iter().rev() {
             let earlier = successors.renamed.iter().find(|(_, to)| *to == name).map(|(from, _)| from);
             if earlier.is_some() || successors.renamed.contains_key(name) {
-                names.push(StoredName { name: name.to_owned(), after_seq: *seq, before_seq: before });
+                names.push(StoredName { name: name.to_owned(), after_seq: *seq, before_seq });
                 // Without an earlier name, the older rows belong to the cluster that gave this name up.
                 let Some(earlier) = earlier else { return names };
-                (name, before) = (earlier, *seq);
+                name = earlier;
+                before_seq = *seq;
             }
         }
-        names.push(StoredName { name: name.to_owned(), after_seq: i64::MIN, before_seq: before });
+        names.push(StoredName { name: name.to_owned(), after_seq: i64::MIN, before_seq });
         names
     }
 }

@@ -15,7 +15,7 @@ use defib_engine::ledger::{
 };
 use defib_engine::observation::ClusterId;
 use defib_engine::pause::{ClusterPause, PauseKind};
-use defib_engine::record::{JournalBatch, JournalRecord, StepIntent, StepOutcome as Ending, UnresolvedFindings};
+use defib_engine::record::{JournalBatch, JournalRecord, StepIntent, StepOutcome, UnresolvedFindings};
 use defib_engine::regression::{Regression, RegressionKind};
 use defib_engine::route::ApiRoute;
 use defib_engine::saved::{OpenIncident, SavedState};
@@ -39,31 +39,12 @@ pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootTime>) -> Save
         let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= oldest, |age| age <= LONGEST_WINDOW);
         intent.class != "harmless" && (is_recent || ledger::is_permanent(&intent.action))
     };
-    let counted = memory.intents.iter().filter(still_counts);
-    let reservation = |intent: &IntentRow| Reservation {
-        cluster: intent.cluster.clone(),
-        node: intent.node.clone(),
-        playbook: intent.playbook.clone(),
-        run: intent.run.clone(),
-        // An unknown class counts as the most severe one.
-        class: ActionClass::from_name(&intent.class).unwrap_or(ActionClass::Disruptive),
-        at: UnixMs(intent.reserved_at_ms),
-        age: age_between(intent.reserved_boot.as_ref(), boot),
-        effect: match memory.finished_runs.contains(&(intent.cluster.clone(), intent.run.clone())) {
-            true => RunEffect::Ended,
-            false => RunEffect::Unverified,
-        },
-        action: intent.action.clone(),
-        unconfirmed_restart: matches!(intent.outcome, None | Some(IntentOutcome::Unknown))
-            .then(|| parse_restart(&intent.action))
-            .flatten(),
-        changed_nothing: matches!(
-            intent.outcome,
-            Some(IntentOutcome::Failed | IntentOutcome::Refused | IntentOutcome::Withdrawn)
-        ),
+    let restore = |intent: &IntentRow| {
+        let run_finished = memory.finished_runs.contains(&(intent.cluster.clone(), intent.run.clone()));
+        restore_reservation(intent, run_finished, boot)
     };
     let mut saved = SavedState {
-        reservations: counted.map(reservation).collect(),
+        reservations: memory.intents.iter().filter(still_counts).map(restore).collect(),
         last_incident: memory.last_incident.clone(),
         last_run: memory.last_run.clone(),
         routes: memory.routes.iter().map(|(cluster, body)| (cluster.clone(), parse_route(body))).collect(),
@@ -73,6 +54,31 @@ pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootTime>) -> Save
         apply_record(&mut saved, record, boot);
     }
     saved
+}
+
+/// Rebuilds a reservation from its row. `run_finished` is whether the journal has the end of its run.
+fn restore_reservation(intent: &IntentRow, run_finished: bool, boot: Option<&BootTime>) -> Reservation {
+    let unconfirmed_restart = match intent.outcome {
+        None | Some(IntentOutcome::Unknown) => parse_restart(&intent.action),
+        Some(_) => None,
+    };
+    Reservation {
+        cluster: intent.cluster.clone(),
+        node: intent.node.clone(),
+        playbook: intent.playbook.clone(),
+        run: intent.run.clone(),
+        // An unknown class counts as the most severe one.
+        class: ActionClass::from_name(&intent.class).unwrap_or(ActionClass::Disruptive),
+        at: UnixMs(intent.reserved_at_ms),
+        age: age_between(intent.reserved_boot.as_ref(), boot),
+        effect: if run_finished { RunEffect::Ended } else { RunEffect::Unverified },
+        action: intent.action.clone(),
+        unconfirmed_restart,
+        changed_nothing: matches!(
+            intent.outcome,
+            Some(IntentOutcome::Failed | IntentOutcome::Refused | IntentOutcome::Withdrawn)
+        ),
+    }
 }
 
 /// An intent as a reservation with this age.
@@ -142,12 +148,13 @@ pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Durati
 
 /// Applies the outcomes of steps. After a known outcome, a restart is no longer incomplete.
 pub fn apply_outcomes(saved: &mut SavedState, batch: &JournalBatch) {
-    for (step, outcome) in batch.outcomes.iter().filter(|(_, outcome)| !matches!(outcome, Ending::Unknown(_))) {
+    for (step, outcome) in batch.outcomes.iter().filter(|(_, outcome)| !matches!(outcome, StepOutcome::Unknown(_))) {
         let run = step.0.rsplit('/').nth(1);
         let of_run =
             |reservation: &&mut Reservation| reservation.cluster == batch.cluster && run == Some(&*reservation.run);
         for reservation in saved.reservations.iter_mut().filter(of_run) {
-            (reservation.unconfirmed_restart, reservation.changed_nothing) = (None, outcome.changed_nothing());
+            reservation.unconfirmed_restart = None;
+            reservation.changed_nothing = outcome.changed_nothing();
         }
     }
 }
@@ -168,7 +175,11 @@ pub fn apply_record(saved: &mut SavedState, record: &NewRecord, now: Option<&Boo
             }
             unresolved.retain(|entry| !entry.findings.is_empty());
         }
-        RecordBody::Harm(body) => drop(parse_harm(body).map(|harm| saved.harm.insert(cluster.clone(), harm))),
+        RecordBody::Harm(body) => {
+            if let Some(harm) = parse_harm(body) {
+                saved.harm.insert(cluster.clone(), harm);
+            }
+        }
         RecordBody::Command(command) => apply_command(saved, cluster, UnixMs(record.at_ms), command, now),
         RecordBody::Successors(row) => successors::inherit(saved, row),
         _ => {}
@@ -181,32 +192,34 @@ fn apply_incident(saved: &mut SavedState, cluster: &str, incident: &body::Incide
         return;
     }
     let open = saved.incidents.entry(cluster.to_owned()).or_default();
-    let known = open.iter().position(|existing| existing.id == *id);
-    let root = incident
-        .root
-        .as_deref()
-        .zip(incident.root_scope.as_deref())
-        .and_then(|(root, scope)| parse_finding_key(root, scope));
-    let findings = parse_finding_keys(&incident.findings);
-    match (root.filter(|_| !findings.is_empty()), known) {
-        (Some(root), known) => {
-            let updated = OpenIncident { id: id.clone(), root, findings };
-            match known.and_then(|index| open.get_mut(index)) {
-                Some(known) => *known = updated,
-                None => open.push(updated),
-            }
+    let position = open.iter().position(|existing| existing.id == *id);
+    match (parse_open_incident(incident), position) {
+        (Some(updated), Some(index)) => open[index] = updated,
+        (Some(updated), None) => open.push(updated),
+        (None, Some(index)) => {
+            open.remove(index);
         }
-        (None, Some(index)) => drop(open.remove(index)),
         (None, None) => {}
     }
+}
+
+/// Parses an incident; `None` if it is closed, or if this version does not know its root or any of its findings.
+fn parse_open_incident(incident: &body::IncidentBody) -> Option<OpenIncident> {
+    let root = parse_finding_key(incident.root.as_deref()?, incident.root_scope.as_deref()?)?;
+    let findings = parse_finding_keys(&incident.findings);
+    if findings.is_empty() {
+        return None;
+    }
+    Some(OpenIncident { id: incident.incident.clone(), root, findings })
 }
 
 fn apply_run(saved: &mut SavedState, cluster: &str, run: &body::RunBody) {
     let of_run = |reservation: &&mut Reservation| reservation.cluster == cluster && reservation.run == run.run;
     for reservation in saved.reservations.iter_mut().filter(of_run) {
-        reservation.effect = run
-            .outcome()
-            .map_or(RunEffect::Ended, |outcome| RunEffect::from_run_end(outcome, run.unresolved.is_some()));
+        reservation.effect = match run.outcome() {
+            Some(outcome) => RunEffect::from_run_end(outcome, run.unresolved.is_some()),
+            None => RunEffect::Ended,
+        };
     }
     let Some(body::UnresolvedEntry { playbook, node, findings }) = &run.unresolved else { return };
     if playbook.is_empty() || node.is_empty() {
@@ -242,13 +255,14 @@ fn apply_command(
                 saved.global_pauses.insert(cluster.to_owned(), pause.clone());
             }
             saved.pauses.insert(cluster.to_owned(), pause);
-            let earlier = saved
-                .reservations
-                .iter_mut()
-                .filter(|reservation| reservation.cluster == cluster && reservation.at <= at);
-            earlier
-                .filter_map(|reservation| reservation.unconfirmed_restart.as_mut())
-                .for_each(|restart| restart.paused = true);
+            for reservation in &mut saved.reservations {
+                if reservation.cluster == cluster
+                    && reservation.at <= at
+                    && let Some(restart) = &mut reservation.unconfirmed_restart
+                {
+                    restart.paused = true;
+                }
+            }
         }
         (CommandKind::Resume, ..) => {
             saved.pauses.remove(cluster);
@@ -273,7 +287,9 @@ fn apply_command(
 
 /// Adds `elapsed` to every age in `saved`.
 pub fn age_by(saved: &mut SavedState, elapsed: Duration) {
-    ages_mut(saved).filter_map(|(age, _)| age.as_mut()).for_each(|age| *age += elapsed);
+    for age in ages_mut(saved).filter_map(|(age, _)| age.as_mut()) {
+        *age += elapsed;
+    }
 }
 
 /// Iterates over every age in `saved`, each with its wall clock time.
@@ -299,21 +315,23 @@ fn parse_finding_keys(list: &[FindingRef]) -> BTreeSet<FindingKey> {
 }
 
 /// Parses a harm from a row. An unknown kind of loss still counts as a loss.
-fn parse_harm(parse_harm: &body::HarmBody) -> Option<Regression> {
-    let body::HarmBody { run, playbook, node, .. } = parse_harm;
-    let loss = match (parse_harm.voters_before, parse_harm.voters_after) {
-        (Some(before), Some(left)) => RegressionKind::Voters { before, remaining: left },
+fn parse_harm(harm: &body::HarmBody) -> Option<Regression> {
+    let body::HarmBody { run, playbook, node, .. } = harm;
+    let loss = match (harm.voters_before, harm.voters_after) {
+        (Some(before), Some(remaining)) => RegressionKind::Voters { before, remaining },
         _ => RegressionKind::ApiAvailability,
     };
-    let complete = [run, playbook, node].iter().all(|field| !field.is_empty());
-    complete.then(|| Regression { run: run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
+    if run.is_empty() || playbook.is_empty() || node.is_empty() {
+        return None;
+    }
+    Some(Regression { run: run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
 }
 
-fn parse_route(parse_route: &body::RouteBody) -> ApiRoute {
+fn parse_route(route: &body::RouteBody) -> ApiRoute {
     ApiRoute {
-        direct: parse_route.direct,
-        direct_since: parse_route.direct_since_ms.map(UnixMs),
-        ready: parse_route.ready.clone(),
+        direct: route.direct,
+        direct_since: route.direct_since_ms.map(UnixMs),
+        ready: route.ready.clone(),
         suspect: Vec::new(),
     }
 }

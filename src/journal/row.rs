@@ -215,9 +215,13 @@ pub(super) fn read_record(row: &Row<'_>) -> rusqlite::Result<Option<RecordRow>> 
     if !is_record_intact(row)? {
         return Ok(None);
     }
-    let version = u32::try_from(row.get::<_, i64>(4)?).ok().filter(|version| (1..=RECORD_VERSION).contains(version));
-    let json = serde_json::from_str(&row.get::<_, String>(5)?).ok();
-    let (Some(version), Some(json)) = (version, json) else { return Ok(None) };
+    let version: i64 = row.get(4)?;
+    let text: String = row.get(5)?;
+    let Ok(version) = u32::try_from(version) else { return Ok(None) };
+    if !(1..=RECORD_VERSION).contains(&version) {
+        return Ok(None);
+    }
+    let Ok(json) = serde_json::from_str::<Value>(&text) else { return Ok(None) };
     let cluster: String = row.get(2)?;
     let kind: String = row.get(3)?;
     Ok(Some(RecordRow { version, ..RecordRow::from_columns(row.get(0)?, row.get(1)?, &cluster, &kind, json) }))

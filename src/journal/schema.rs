@@ -106,9 +106,8 @@ pub(super) fn migrate(connection: &mut Connection, file: &Path) -> Result<(), Jo
         };
         apply_migration(connection).map_err(JournalError::sqlite("migrate", file))?;
     }
-    add_uuids_column(connection)
-        .and_then(|()| create_successors_index(connection))
-        .map_err(JournalError::sqlite("migrate", file))
+    add_uuids_column(connection).map_err(JournalError::sqlite("migrate", file))?;
+    create_successors_index(connection).map_err(JournalError::sqlite("migrate", file))
 }
 
 /// Indexes the rename records, which every reader of a cluster's rows needs. The index also stays up to date under
@@ -129,19 +128,21 @@ fn add_uuids_column(connection: &Connection) -> rusqlite::Result<()> {
 /// Atomically copies the journal, including its write-ahead log, to a single file.
 fn write_backup(connection: &Connection, destination: &Path) -> Result<(), JournalError> {
     let partial = destination.with_extension("partial");
-    let backup_file = private_files::write_atomic(&partial, "")
-        .and_then(|backup_file| private_files::chown_to_dir_owner(&backup_file, &partial).map(|()| backup_file));
-    let backup_file = backup_file.map_err(JournalError::io("create", &partial))?;
-    let copied = connection.execute("VACUUM INTO CAST(? AS TEXT)", [partial.as_os_str().as_encoded_bytes()]);
-    let result = copied.map_err(JournalError::sqlite("copy the older", destination)).and_then(|_| {
-        let result = backup_file
-            .sync_all()
-            .and_then(|()| fs::rename(&partial, destination))
-            .and_then(|()| private_files::sync_parent_dir(destination));
-        result.map_err(JournalError::io("write", destination))
-    });
-    // On a full disk, the partial file would use up the remaining space.
-    result.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    let backup_file = private_files::write_atomic(&partial, "").map_err(JournalError::io("create", &partial))?;
+    private_files::chown_to_dir_owner(&backup_file, &partial).map_err(JournalError::io("create", &partial))?;
+    let copy_and_rename = || -> Result<(), JournalError> {
+        connection
+            .execute("VACUUM INTO CAST(? AS TEXT)", [partial.as_os_str().as_encoded_bytes()])
+            .map_err(JournalError::sqlite("copy the older", destination))?;
+        backup_file.sync_all().map_err(JournalError::io("write", destination))?;
+        fs::rename(&partial, destination).map_err(JournalError::io("write", destination))?;
+        private_files::sync_parent_dir(destination).map_err(JournalError::io("write", destination))
+    };
+    if let Err(error) = copy_and_rename() {
+        // On a full disk, the partial file would use up the remaining space.
+        let _ = fs::remove_file(&partial);
+        return Err(error);
+    }
     tracing::warn!("the journal gets a newer format; {} is a copy for the older program", destination.display());
     Ok(())
 }

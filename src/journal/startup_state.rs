@@ -56,8 +56,12 @@ pub struct LoadedJournal {
 impl LoadedJournal {
     /// Describes the damaged rows, by table and number; `None` if there are none.
     pub fn describe_damage(&self) -> Option<String> {
-        let tables = [self.damaged_intents.describe("intent", "rowid"), self.damaged_records.describe("record", "seq")];
-        tables.into_iter().flatten().reduce(|first, second| format!("{first}, {second}"))
+        let intents = self.damaged_intents.describe("intent", "rowid");
+        let records = self.damaged_records.describe("record", "seq");
+        match (intents, records) {
+            (Some(first), Some(second)) => Some(format!("{first}, {second}")),
+            (intents, records) => intents.or(records),
+        }
     }
 
     /// Loads the state. `just_closed` are the intents that were open until now.
@@ -133,7 +137,13 @@ fn query_runs(connection: &Connection, query: &str) -> rusqlite::Result<Vec<(Str
     let mut statement = connection.prepare(query)?;
     let rows =
         statement.query_map([MAX_ROWS], |row| Ok((row::column_text(row, 0)?, row.get::<_, Option<String>>(1)?)))?;
-    rows.filter_map(|row| row.map(|(cluster, run)| Some((cluster, run?))).transpose()).collect()
+    let mut runs = Vec::new();
+    for row in rows {
+        if let (cluster, Some(run)) = row? {
+            runs.push((cluster, run));
+        }
+    }
+    Ok(runs)
 }
 
 /// Loads the newest rows about incidents, runs and findings, and every harm, command and successors row. Skips bodies

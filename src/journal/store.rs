@@ -89,12 +89,8 @@ impl Journal {
             Err(JournalError::Lost { loss, .. }) => loss,
             Err(error) => return Err(error),
         };
-        let journal = Journal::open_with(
-            dir,
-            now,
-            JournalOpenOptions { loss_acknowledged: true, ..JournalOpenOptions::default() },
-        )?
-        .journal;
+        let options = JournalOpenOptions { loss_acknowledged: true, ..JournalOpenOptions::default() };
+        let journal = Journal::open_with(dir, now, options)?.journal;
         let text = format!("the journal {loss}; acknowledged by {operator}");
         let body = RecordBody::LossAcknowledged(LossAckBody { operator: operator.to_owned(), text });
         let (done, written) = std::sync::mpsc::channel();
@@ -108,16 +104,16 @@ impl Journal {
         now: UnixMs,
         options: JournalOpenOptions,
     ) -> Result<OpenedJournal, JournalError> {
-        let JournalOpenOptions { limits, simulated: model, loss_acknowledged: acknowledged } = options;
-        let marker = (!model).then(|| HighWaterMark::for_dir(dir));
-        let check_loss = |found: Option<&JournalPosition>| match marker
-            .as_ref()
-            .filter(|_| !acknowledged)
-            .map(|marker| marker.detect_loss(found))
-        {
-            Some(Ok(Some(loss))) => Err(JournalError::Lost { dir: dir.to_owned(), loss }),
-            Some(Err(error)) => Err(error),
-            _ => Ok(()),
+        let JournalOpenOptions { limits, simulated, loss_acknowledged } = options;
+        let marker = if simulated { None } else { Some(HighWaterMark::for_dir(dir)) };
+        let check_loss = |found: Option<&JournalPosition>| -> Result<(), JournalError> {
+            if !loss_acknowledged
+                && let Some(marker) = &marker
+                && let Some(loss) = marker.detect_loss(found)?
+            {
+                return Err(JournalError::Lost { dir: dir.to_owned(), loss });
+            }
+            Ok(())
         };
         // Do not recreate a directory that was moved away, so that it can be moved back.
         if !dir.exists() {
@@ -132,7 +128,7 @@ impl Journal {
         let mut connection = connect(&file, limits.pages)?;
         schema::migrate(&mut connection, &file)?;
         let read_error = JournalError::sqlite("read", &file);
-        if acknowledged {
+        if loss_acknowledged {
             JournalPosition::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
         }
         let position = JournalPosition::load(&connection).map_err(&read_error)?;

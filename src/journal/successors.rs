@@ -103,24 +103,31 @@ impl SuccessorsBody {
 
     /// The nodes that were only renamed: the current name of the cluster, the node's earlier name, and its new name.
     pub fn renamed_nodes(&self) -> impl Iterator<Item = (&str, &str, &str)> {
-        let same = self
-            .successors
-            .iter()
-            .filter(|successor| *self.renamed.get(&successor.from).unwrap_or(&successor.from) == successor.to);
-        same.flat_map(|successor| {
-            successor.nodes.iter().filter_map(|(old_name, names)| match names.as_slice() {
-                [new_name] if new_name != old_name => {
-                    Some((successor.to.as_str(), old_name.as_str(), new_name.as_str()))
+        let mut renamed_nodes: Vec<(&str, &str, &str)> = Vec::new();
+        for successor in &self.successors {
+            let current_name = self.renamed.get(&successor.from).unwrap_or(&successor.from);
+            if *current_name != successor.to {
+                continue;
+            }
+            for (old_name, new_names) in &successor.nodes {
+                if let [new_name] = new_names.as_slice()
+                    && new_name != old_name
+                {
+                    renamed_nodes.push((successor.to.as_str(), old_name.as_str(), new_name.as_str()));
                 }
-                _ => None,
-            })
-        })
+            }
+        }
+        renamed_nodes.into_iter()
     }
 
     /// Moves the values of renamed clusters to their new names.
     pub fn rename_keys<T>(&self, by_cluster: &mut BTreeMap<String, T>) {
         let moved: Vec<_> = self.renamed.iter().map(|(from, to)| (to, by_cluster.remove(from))).collect();
-        by_cluster.extend(moved.into_iter().filter_map(|(to, value)| Some((to.clone(), value?))));
+        for (to, value) in moved {
+            if let Some(value) = value {
+                by_cluster.insert(to.clone(), value);
+            }
+        }
     }
 }
 
@@ -173,9 +180,12 @@ pub fn find_successors(
         let is_possible = |to: &&str| {
             was_watched(from) || nodes_of(to).any(|current| nodes.iter().any(|earlier| earlier.is_same_node(current)))
         };
-        let uncertain = match matching.lacks_addresses(from) {
-            true => matching.possible_successors(from),
-            false => unexplained.iter().copied().filter(|_| certain.is_empty()).filter(is_possible).collect(),
+        let uncertain: Vec<&str> = if matching.lacks_addresses(from) {
+            matching.possible_successors(from)
+        } else if certain.is_empty() {
+            unexplained.iter().copied().filter(is_possible).collect()
+        } else {
+            Vec::new()
         };
         let stays = |earlier: &KnownMachine| {
             certain.iter().flat_map(|to| nodes_of(to)).any(|current| earlier.is_same_node(current))
@@ -210,10 +220,8 @@ pub fn find_successors(
     let added = added.iter().map(ToString::to_string).collect();
     let removed = removed.map(ToString::to_string).collect();
     let renamed = matching.renamed(&owners);
-    (
-        SuccessorsBody { last_run, added, removed, successors, renamed },
-        with_identities(known, watched).chain(absent).collect(),
-    )
+    let machines = with_identities(known, watched).chain(absent).collect();
+    (SuccessorsBody { last_run, added, removed, successors, renamed }, machines)
 }
 
 /// Fills in identities. A node without a host name keeps the one known for its address, or else for its name. It gets
@@ -223,11 +231,17 @@ fn with_identities<'a>(known: &'a [KnownMachine], watched: &'a [KnownMachine]) -
     let by_address: BTreeMap<_, _> = identified().map(|earlier| (&earlier.address, earlier)).collect();
     let by_name: BTreeMap<_, _> = identified().map(|earlier| ((&earlier.cluster, &earlier.node), earlier)).collect();
     watched.iter().map(move |current| {
-        let matches =
-            || by_address.get(&current.address).into_iter().chain(by_name.get(&(&current.cluster, &current.node)));
-        let host_name = current.host_name.clone().or_else(|| matches().find_map(|earlier| earlier.host_name.clone()));
-        let mut merged = KnownMachine { host_name, uuids: Vec::new(), ..current.clone() };
-        matches().flat_map(|earlier| &earlier.uuids).for_each(|uuid| merged.add_uuid(uuid));
+        let same_address = by_address.get(&current.address).copied();
+        let same_name = by_name.get(&(&current.cluster, &current.node)).copied();
+        let mut merged = KnownMachine { uuids: Vec::new(), ..current.clone() };
+        for earlier in [same_address, same_name].into_iter().flatten() {
+            if merged.host_name.is_none() {
+                merged.host_name.clone_from(&earlier.host_name);
+            }
+            for uuid in &earlier.uuids {
+                merged.add_uuid(uuid);
+            }
+        }
         merged
     })
 }
@@ -245,8 +259,11 @@ fn successor_names<'a>(
     if !same.is_empty() {
         return same;
     }
-    let candidates = new.iter().filter(|_| earlier.watched && !stays).map(|current| current.node.clone());
-    std::iter::once(earlier.node.clone()).chain(candidates).collect()
+    let mut names = vec![earlier.node.clone()];
+    if earlier.watched && !stays {
+        names.extend(new.iter().map(|current| current.node.clone()));
+    }
+    names
 }
 
 fn machines_in<'a>(clusters: &MachinesByCluster<'a>, name: &str) -> impl Iterator<Item = &'a KnownMachine> {

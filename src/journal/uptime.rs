@@ -44,8 +44,10 @@ pub(super) fn inherit(connection: &Connection, row: &SuccessorsBody) -> rusqlite
     for successor in moves() {
         connection.execute(&format!("{copy} {ON_CONFLICT_ADD}"), [&successor.from, &successor.to])?;
     }
-    moves()
-        .try_for_each(|successor| connection.execute("DELETE FROM day WHERE cluster = ?", [&successor.from]).map(drop))
+    for successor in moves() {
+        connection.execute("DELETE FROM day WHERE cluster = ?", [&successor.from])?;
+    }
+    Ok(())
 }
 
 /// The days of a cluster from this day on, the oldest first.

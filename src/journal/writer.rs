@@ -97,20 +97,17 @@ impl JournalWriter {
                 None
             }
             Err(error) if is_single || error.is_fatal() => {
-                let fatal = error.is_fatal().then(|| error.clone());
+                let fatal = if error.is_fatal() { Some(error.clone()) } else { None };
                 reply_to_all(group, || Err(error.clone()));
                 fatal
             }
             Err(_) => {
-                let mut fatal_error = None;
+                let mut fatal_error: Option<JournalError> = None;
                 for job in group {
-                    fatal_error = match fatal_error {
-                        None => self.commit_group(vec![job]),
-                        Some(error) => {
-                            reply_to_all(vec![job], || Err(JournalError::clone(&error)));
-                            Some(error)
-                        }
-                    };
+                    match &fatal_error {
+                        Some(error) => (job.reply)(Err(error.clone())),
+                        None => fatal_error = self.commit_group(vec![job]),
+                    }
                 }
                 fatal_error
             }
@@ -118,17 +115,18 @@ impl JournalWriter {
     }
 
     fn write_batches(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
+        let result = self.commit_durably(batches);
+        if result.as_ref().is_err_and(JournalError::requires_restart) {
+            self.disable_checkpoint_on_close();
+        }
+        result
+    }
+
+    fn commit_durably(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
         // Also check before the commit: the write-ahead log of a replaced file would be applied to the new file.
-        let written = self
-            .in_use
-            .check()
-            .and_then(|()| self.commit_all(batches))
-            .and_then(|position| self.make_durable(position));
-        written.inspect_err(|error| {
-            if error.requires_restart() {
-                self.disable_checkpoint_on_close();
-            }
-        })
+        self.in_use.check()?;
+        let position = self.commit_all(batches)?;
+        self.make_durable(position)
     }
 
     /// Commits the batches in one transaction. If any of them restricts later actions, returns the journal's new write
@@ -143,10 +141,12 @@ impl JournalWriter {
             }
             insert_batch(&transaction, batch, &to_error)?;
         }
-        let restricts = batches.iter().any(|batch| batch.is_binding());
-        let position = restricts
-            .then(|| JournalPosition::increment(&transaction).and_then(|()| JournalPosition::load(&transaction)));
-        let position = position.transpose().map_err(&to_error)?;
+        let position = if batches.iter().any(|batch| batch.is_binding()) {
+            JournalPosition::increment(&transaction).map_err(&to_error)?;
+            Some(JournalPosition::load(&transaction).map_err(&to_error)?)
+        } else {
+            None
+        };
         transaction.commit().map_err(&to_error)?;
         Ok(position)
     }
@@ -198,11 +198,8 @@ fn insert_batch(
     if let Some((at_ms, watched)) = &batch.watched {
         for successors in successors::table::update_machines(transaction, watched).map_err(to_error)? {
             uptime::inherit(transaction, &successors).map_err(to_error)?;
-            insert_records(
-                transaction,
-                &[records::process_record(RecordBody::Successors(successors), UnixMs(*at_ms))],
-                to_error,
-            )?;
+            let record = records::process_record(RecordBody::Successors(successors), UnixMs(*at_ms));
+            insert_records(transaction, &[record], to_error)?;
         }
     }
     if !batch.intents.is_empty() {

@@ -1,7 +1,8 @@
 //! The encoding of values in a recording: JSON that names every field.
 //!
 //! One list of fields drives both encoding and decoding, and a list that lacks a field does not compile. Floating-point
-//! numbers are stored as text, so that every bit is read back. The types are listed in `shapes`.
+//! numbers are stored as text, so that every bit is read back. The types are listed in `struct_keys`,
+//! `enum_keys` and `codecs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,7 +51,10 @@ pub(crate) trait RecordingCodec: Sized {
 pub(crate) fn decode_field<T: RecordingCodec>(value: &Value, name: &str) -> Result<T, DecodeError> {
     let Value::Object(map) = value else { return Err(DecodeError::new("not an object")) };
     let decoded = match map.get(name) {
-        None => T::default_if_absent().map_or_else(|| T::decode(&Value::Null), Ok),
+        None => match T::default_if_absent() {
+            Some(default) => Ok(default),
+            None => T::decode(&Value::Null),
+        },
         Some(value) => T::decode(value),
     };
     decoded.map_err(|error| error.in_field(name))

@@ -34,9 +34,9 @@ variants! {
         Watch: "Watch",
     }
     ProbeOutcome {
-        Healthy(facts: "facts"): "Healthy",
+        Healthy(data: "facts"): "Healthy",
         Unhealthy(failure: "failure"): "Unhealthy",
-        Unknown(why: "why"): "Unknown",
+        Unknown(cause: "why"): "Unknown",
     }
     UnknownCause {
         Unauthorized(detail: "detail"): "Unauthorized",
@@ -86,7 +86,7 @@ variants! {
         Malformed(detail: "detail"): "Garbage",
         Protocol(detail: "detail"): "Protocol",
     }
-    // Older programs wrote only a text.
+    // Older versions wrote only a message.
     TlsFault or Other {
         Expired(at: "at"): "Expired",
         NotYetValid(from: "from"): "NotYetValid",
@@ -96,33 +96,33 @@ variants! {
         Other: "Other",
     }
     ProbeData {
-        TalosServices(facts: "facts"): "TalosServices",
-        TalosContainers(facts: "facts"): "TalosContainers",
-        TalosKubeletLog(facts: "facts"): "TalosKubeletLog",
-        TalosDmesg(facts: "facts"): "TalosDmesg",
-        EtcdStatus(facts: "facts"): "EtcdStatus",
+        TalosServices(data: "facts"): "TalosServices",
+        TalosContainers(data: "facts"): "TalosContainers",
+        TalosKubeletLog(data: "facts"): "TalosKubeletLog",
+        TalosDmesg(data: "facts"): "TalosDmesg",
+        EtcdStatus(data: "facts"): "EtcdStatus",
         EtcdRead { latency: "took" }: "EtcdRead",
-        EtcdMembers(facts: "facts"): "EtcdMembers",
-        EtcdMetrics(facts: "facts"): "EtcdMetrics",
-        TalosMachine(facts: "facts"): "TalosMachine",
-        Apiserver(facts: "facts"): "Apiserver",
-        Vip(facts: "facts"): "Vip",
-        Credentials(facts: "facts"): "Credentials",
-        Snapshots(facts: "facts"): "Snapshots",
-        Logs(facts: "facts"): "Logs",
+        EtcdMembers(data: "facts"): "EtcdMembers",
+        EtcdMetrics(data: "facts"): "EtcdMetrics",
+        TalosMachine(data: "facts"): "TalosMachine",
+        Apiserver(data: "facts"): "Apiserver",
+        Vip(data: "facts"): "Vip",
+        Credentials(data: "facts"): "Credentials",
+        Snapshots(data: "facts"): "Snapshots",
+        Logs(data: "facts"): "Logs",
         Canary: "Canary",
-        HypervisorHost(facts: "facts"): "HypervisorHost",
-        HypervisorVm(facts: "facts"): "HypervisorVm",
-        TalosStage(facts: "facts"): "TalosStage",
-        ClusterApi(facts: "facts"): "ClusterApi",
-        TalosIdentity(facts: "facts"): "TalosIdentity",
-        ApiserverVersion(facts: "facts"): "ApiserverVersion",
-        EtcdNodeLeases(facts: "facts"): "EtcdNodeLeases",
-        Certificates(facts: "facts"): "Certificates",
-        EtcdLeaders(facts: "facts"): "EtcdLeaders",
-        SafetyNets(facts: "facts"): "SafetyNets",
-        Workers(facts: "facts"): "Workers",
-        EtcdWorkloads(facts: "facts"): "EtcdWorkloads",
+        HypervisorHost(data: "facts"): "HypervisorHost",
+        HypervisorVm(data: "facts"): "HypervisorVm",
+        TalosStage(data: "facts"): "TalosStage",
+        ClusterApi(data: "facts"): "ClusterApi",
+        TalosIdentity(data: "facts"): "TalosIdentity",
+        ApiserverVersion(data: "facts"): "ApiserverVersion",
+        EtcdNodeLeases(data: "facts"): "EtcdNodeLeases",
+        Certificates(data: "facts"): "Certificates",
+        EtcdLeaders(data: "facts"): "EtcdLeaders",
+        SafetyNets(data: "facts"): "SafetyNets",
+        Workers(data: "facts"): "Workers",
+        EtcdWorkloads(data: "facts"): "EtcdWorkloads",
     }
     VmState {
         Running: "Running",
@@ -132,15 +132,15 @@ variants! {
         IoError: "IoError",
         Suspended: "Suspended",
         ShutDown: "ShutDown",
-        Crashed(word: "word"): "Crashed",
-        Busy(word: "word"): "Busy",
+        Crashed(status: "word"): "Crashed",
+        Busy(status: "word"): "Busy",
         Unlisted: "Unlisted",
-        Unknown(word: "word"): "Unknown",
+        Unknown(status: "word"): "Unknown",
     }
     VmPermissions {
         Full: "Yes",
         NoToken: "NoToken",
-        Denied(said: "said"): "Refuses",
+        Denied(message: "said"): "Refuses",
         PowerOnly: "OnlyPower",
     }
     DefibLocation {
@@ -198,19 +198,19 @@ variants! {
         CommandReceived(command: "command"): "Asked",
     }
     StepOutcome {
-        Done(text: "text"): "Done",
-        Failed(text: "text"): "Failed",
-        Refused(text: "text"): "Refused",
-        Unknown(text: "text"): "Unknown",
-        Withdrawn(text: "text"): "Withdrawn",
+        Done(detail: "text"): "Done",
+        Failed(detail: "text"): "Failed",
+        Refused(detail: "text"): "Refused",
+        Unknown(detail: "text"): "Unknown",
+        Withdrawn(detail: "text"): "Withdrawn",
     }
     RegressionKind { Voters { before: "before", remaining: "left" }: "Voters", ApiAvailability: "Service" }
     OperatorAction {
         Pause { cluster: "cluster", reason: "reason", for_: "for_" }: "Pause",
         Resume { cluster: "cluster" }: "Resume",
         Ack { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
-        Preview(recover: "recover"): "Preview",
-        Recover(recover: "recover"): "Recover",
+        Preview(request: "recover"): "Preview",
+        Recover(request: "recover"): "Recover",
         Approve { cluster: "cluster", run: "run" }: "Approve",
     }
     OperatingMode { Observe: "Observe", Ask: "Ask", Act: "Act" }

@@ -127,11 +127,13 @@ impl FlightRecorder {
             ring.incidents.clear();
         }
         self.rings.retain(|id, _| !successors.contains(id));
-        for id in settings.clusters.keys().filter(|id| !self.rings.contains_key(*id)).cloned().collect::<Vec<_>>() {
-            let ring = RingBuffer { from_start: false, ..RingBuffer::new(&id, saved, saved_at) };
-            self.rings.insert(id, ring);
+        for id in settings.clusters.keys() {
+            self.rings
+                .entry(id.clone())
+                .or_insert_with(|| RingBuffer { from_start: false, ..RingBuffer::new(id, saved, saved_at) });
         }
-        (self.settings, self.bytes_per_cluster) = (settings.clone(), bytes_per_cluster(settings));
+        self.settings = settings.clone();
+        self.bytes_per_cluster = bytes_per_cluster(settings);
     }
 
     /// Starts a recorder in a directory beside the journal. If that fails, there are no recordings, but everything else
@@ -165,7 +167,11 @@ impl FlightRecorder {
                     ring.events.push(value);
                 }
             }
-            None => self.rings.values_mut().for_each(|ring| ring.events.push(value.clone())),
+            None => {
+                for ring in self.rings.values_mut() {
+                    ring.events.push(value.clone());
+                }
+            }
         }
     }
 
@@ -184,7 +190,7 @@ impl FlightRecorder {
                     [("now".to_owned(), now.encode()), ("events".to_owned(), events)].into_iter().collect(),
                 );
                 let bytes = ring.next_line(tagged("turn", turn));
-                ring.push_line(id, (&self.writer, self.bytes_per_cluster), BufferedLine { now, bytes, batch: None });
+                ring.push_line(id, &self.writer, self.bytes_per_cluster, BufferedLine { now, bytes, batch: None });
             }
             ring.stop_if_done(id, now, &self.writer);
         }
@@ -212,7 +218,7 @@ impl FlightRecorder {
                 .collect(),
         });
         let buffered = BufferedLine { now, bytes: ring.next_line(line.encode()), batch: Some(Box::new(batch.clone())) };
-        ring.push_line(&batch.cluster, (&self.writer, self.bytes_per_cluster), buffered);
+        ring.push_line(&batch.cluster, &self.writer, self.bytes_per_cluster, buffered);
         for record in &batch.records {
             let JournalRecord::Incident { incident, state, .. } = record else { continue };
             if *state == IncidentState::Closed {
@@ -221,7 +227,7 @@ impl FlightRecorder {
             }
             let opens = ring.incidents.insert(incident.clone());
             if opens && ring.recording.is_none() {
-                ring.start_recording(&batch.cluster, incident, now, (&self.settings, self.model), &self.writer);
+                ring.start_recording(&batch.cluster, incident, now, &self.settings, self.model, &self.writer);
             }
         }
     }
@@ -253,7 +259,7 @@ impl RingBuffer {
     }
 
     /// Buffers a line, evicts lines that are too old or too many, and appends the line to the active recording.
-    fn push_line(&mut self, id: &str, (writer, max_bytes): (&RecordingWriter, usize), buffered: BufferedLine) {
+    fn push_line(&mut self, id: &str, writer: &RecordingWriter, max_bytes: usize, buffered: BufferedLine) {
         if let Some(recording) = &mut self.recording {
             recording.bytes += buffered.bytes.len() as u64;
             if !writer.append(id, buffered.bytes.clone()) {
@@ -296,7 +302,8 @@ impl RingBuffer {
         id: &str,
         incident: &str,
         now: ClockReading,
-        (settings, model): (&FleetSettings, bool),
+        settings: &FleetSettings,
+        model: bool,
         writer: &RecordingWriter,
     ) {
         let header = RecordingHeader {
@@ -322,7 +329,9 @@ impl RingBuffer {
         };
         let mut bytes =
             numbered_line(RecordingLine::Header(Box::new(header)).encode(), self.last_number - self.lines.len() as u64);
-        self.lines.iter().for_each(|line| bytes.extend_from_slice(&line.bytes));
+        for line in &self.lines {
+            bytes.extend_from_slice(&line.bytes);
+        }
         let length = bytes.len() as u64;
         if writer.begin(id, file_name(id, incident, now), bytes) {
             self.recording = Some(ActiveRecording { since: now, quiet_since: None, bytes: length });
@@ -368,7 +377,10 @@ fn bytes_per_cluster(settings: &FleetSettings) -> usize {
 /// Returns the part of `saved` that belongs to one cluster.
 fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
     fn only_cluster<T: Clone>(map: &BTreeMap<ClusterId, T>, id: &ClusterId) -> BTreeMap<ClusterId, T> {
-        map.get(id).map(|value| (id.clone(), value.clone())).into_iter().collect()
+        match map.get(id) {
+            Some(value) => BTreeMap::from([(id.clone(), value.clone())]),
+            None => BTreeMap::new(),
+        }
     }
     SavedState {
         reservations: saved.reservations.iter().filter(|reservation| reservation.cluster == *id).cloned().collect(),
@@ -394,14 +406,11 @@ pub fn find_recording(journal: &Path, cluster: &str, incident: &str, opened: Uni
         let recorded = number(entry.file_name().to_str()?.strip_prefix(&prefix)?)?;
         let modified = entry.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
         let overlaps = recorded < wanted && modified.as_millis() >= u128::try_from(opened.0).unwrap_or(0);
-        (recorded == wanted || overlaps).then(|| (recorded, entry.path()))
+        if recorded == wanted || overlaps { Some((recorded, entry.path())) } else { None }
     };
-    std::fs::read_dir(journal.join(RECORDINGS_DIR))
-        .ok()?
-        .flatten()
-        .filter_map(covers_incident)
-        .max()
-        .map(|(_, path)| path)
+    let entries = std::fs::read_dir(journal.join(RECORDINGS_DIR)).ok()?;
+    let (_, path) = entries.flatten().filter_map(covers_incident).max()?;
+    Some(path)
 }
 
 /// Replaces every character that should not be in a file's name by `_`.

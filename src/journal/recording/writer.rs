@@ -64,8 +64,8 @@ impl RecordingWriter {
         self.try_send(WriterCommand::End { cluster: cluster.to_owned() })
     }
 
-    fn try_send(&self, try_send: WriterCommand) -> bool {
-        self.commands.as_ref().is_some_and(|commands| commands.try_send(try_send).is_ok())
+    fn try_send(&self, command: WriterCommand) -> bool {
+        self.commands.as_ref().is_some_and(|commands| commands.try_send(command).is_ok())
     }
 }
 
@@ -84,12 +84,7 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
     for command in incoming {
         let (cluster, result) = match command {
             WriterCommand::Begin { cluster, name, bytes } => {
-                let created = create_file(dir, &name).and_then(|(path, mut file)| {
-                    file.write_all(&bytes)?;
-                    file.sync_data()?;
-                    Ok((path, file))
-                });
-                match created {
+                match begin_file(dir, &name, &bytes) {
                     Ok((path, file)) => {
                         tracing::info!(cluster, file = %path.display(), "recording");
                         open.insert(cluster, (path, file));
@@ -117,12 +112,14 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
     }
 }
 
-/// Deletes old recordings if necessary, and creates the file.
-fn create_file(dir: &Path, name: &str) -> std::io::Result<(PathBuf, File)> {
+/// Deletes old recordings if necessary, and creates the file with its first `bytes`.
+fn begin_file(dir: &Path, name: &str, bytes: &[u8]) -> std::io::Result<(PathBuf, File)> {
     private_files::create_dir_all(dir)?;
     prune(dir)?;
     let path = dir.join(name).with_extension(EXTENSION);
-    let file = private_files::create_new(&path)?;
+    let mut file = private_files::create_new(&path)?;
+    file.write_all(bytes)?;
+    file.sync_data()?;
     Ok((path, file))
 }
 
@@ -144,7 +141,8 @@ fn prune(dir: &Path) -> std::io::Result<()> {
             break;
         }
         fs::remove_file(path)?;
-        (remaining, bytes) = (remaining - 1, bytes - length);
+        remaining -= 1;
+        bytes -= length;
     }
     Ok(())
 }

@@ -48,15 +48,14 @@ pub fn inherit(saved: &mut SavedState, row: &SuccessorsBody) {
     for cluster in &row.removed {
         saved.global_pauses.remove(cluster);
     }
+    let Some(pause) = &global_pause else { return };
     // A cluster that was only renamed keeps its own part of the global pause, unless it was resumed.
     let renamed = |to: &String| {
         row.successors
             .iter()
             .any(|successor| successor.certain && successor.to == *to && row.removed.contains(&successor.from))
     };
-    for (cluster, pause) in
-        row.added.iter().filter(|to| !renamed(to)).filter_map(|cluster| Some((cluster, global_pause.as_ref()?)))
-    {
+    for cluster in row.added.iter().filter(|to| !renamed(to)) {
         extend_pause(&mut saved.pauses, cluster, pause);
         extend_pause(&mut saved.global_pauses, cluster, pause);
     }
@@ -66,7 +65,8 @@ pub fn inherit(saved: &mut SavedState, row: &SuccessorsBody) {
 fn continue_incidents(saved: &mut SavedState, row: &SuccessorsBody) {
     row.rename_keys(&mut saved.incidents);
     let before = saved.last_incident.clone();
-    for (to, used) in row.renamed.iter().filter_map(|(from, to)| Some((to, before.get(from)?))) {
+    for (from, to) in &row.renamed {
+        let Some(used) = before.get(from) else { continue };
         let last = saved.last_incident.entry(to.clone()).or_default();
         *last = (*used).max(*last);
     }
@@ -92,11 +92,10 @@ fn inherit_restrictions(saved: &mut SavedState, before: &SavedState, successor: 
     let existing: Vec<&Reservation> =
         saved.reservations.iter().filter(|reservation| reservation.cluster == *to).collect();
     let mut inherited = Vec::new();
-    for earlier in before
-        .reservations
-        .iter()
-        .filter(|reservation| reservation.cluster == *from && id_number(&reservation.run) <= last_run)
-    {
+    for earlier in &before.reservations {
+        if earlier.cluster != *from || id_number(&earlier.run) > last_run {
+            continue;
+        }
         // Reservations with one id count as one run, and two clusters may have used the same id.
         let same_id = || existing.iter().filter(|reservation| reservation.run == earlier.run);
         let id_collides = same_id().count() > 0 && same_id().all(|reservation| reservation.at != earlier.at);
@@ -150,9 +149,10 @@ fn inherit_permissions(
             .iter()
             .filter(same_playbook)
             .any(|reservation| reservation.class >= ActionClass::Disruptive);
-        for node in
-            successor.node_names(&unresolved.node).iter().filter(|_| stops || certain(&unresolved.node).is_some())
-        {
+        if !stops && certain(&unresolved.node).is_none() {
+            continue;
+        }
+        for node in successor.node_names(&unresolved.node) {
             let rescope = |key: &FindingKey| match key.subject {
                 FindingSubject::Cluster => key.clone(),
                 FindingSubject::Node(_) => FindingKey { rule: key.rule, subject: FindingSubject::Node(node.clone()) },
@@ -171,7 +171,10 @@ fn inherit_permissions(
 impl ClusterSuccessor {
     /// The names under which the rows of an earlier node count.
     fn node_names<'a>(&'a self, old_name: &'a String) -> &'a [String] {
-        self.nodes.get(old_name).filter(|names| !names.is_empty()).map_or(std::slice::from_ref(old_name), Vec::as_slice)
+        match self.nodes.get(old_name) {
+            Some(names) if !names.is_empty() => names.as_slice(),
+            _ => std::slice::from_ref(old_name),
+        }
     }
 }
 

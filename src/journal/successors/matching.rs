@@ -49,7 +49,8 @@ impl<'a> ClusterMatcher<'a> {
             } else {
                 nodes.iter().filter_map(|node| owners.get(node.address.as_ref()?).copied()).collect()
             };
-            names.first().filter(|to| names.len() == 1 && **to != from).map(|to| (from, *to))
+            let to = *names.first()?;
+            if names.len() == 1 && to != from { Some((from, to)) } else { None }
         };
         let mut renamed: BTreeMap<&str, &str> = self.before.iter().filter_map(new_name).collect();
         loop {

@@ -50,8 +50,9 @@ pub(crate) fn update_machines(
         insert.execute(params![cluster, node, address, watched, host_name, uuids.join(" ")])?;
     }
     let mut runs = connection.prepare("SELECT run FROM intent")?;
-    let last_run = runs
-        .query_map([], |row| column_text(row, 0))?
-        .try_fold(0, |last, run| run.map(|run| id_number(&run).max(last)))?;
+    let mut last_run: u64 = 0;
+    for run in runs.query_map([], |row| column_text(row, 0))? {
+        last_run = last_run.max(id_number(&run?));
+    }
     Ok(rows.into_iter().map(|successors| SuccessorsBody { last_run, ..successors }).collect())
 }

@@ -32,12 +32,13 @@ impl KnownMachine {
     }
 }
 
-/// Records this UUID for `known[at]`. The node inherits from every other node that had the UUID, and its cluster from
-/// theirs. For `last_run`, see [`SuccessorsBody::last_run`].
+/// Records this UUID for `known[index]`. The node inherits from every other node that had the UUID, and its cluster
+/// from theirs. For `last_run`, see [`SuccessorsBody::last_run`].
 pub fn match_by_uuid(known: &mut [KnownMachine], index: usize, uuid: &str, last_run: u64) -> SuccessorsBody {
-    let Some(machine) = known.get_mut(index).filter(|machine| machine.is_new_uuid(uuid)) else {
+    let Some(machine) = known.get_mut(index) else { return SuccessorsBody::default() };
+    if !machine.is_new_uuid(uuid) {
         return SuccessorsBody::default();
-    };
+    }
     machine.add_uuid(uuid);
     let to = machine.cluster.clone();
     let name = machine.node.clone();
@@ -48,13 +49,17 @@ pub fn match_by_uuid(known: &mut [KnownMachine], index: usize, uuid: &str, last_
         known.iter().filter(|earlier| had_uuid(earlier)).map(|earlier| &earlier.cluster).collect();
     let successor = |from: &String| {
         let cluster_nodes = || known.iter().filter(|earlier| earlier.cluster == *from && !earlier.node.is_empty());
-        // The other nodes of the same cluster keep their identity, and therefore their acknowledgements.
-        let unchanged =
-            cluster_nodes().filter(|_| *from == to).map(|earlier| (earlier.node.clone(), vec![earlier.node.clone()]));
+        let mut nodes = BTreeMap::new();
+        if *from == to {
+            // The other nodes of the same cluster keep their identity, and therefore their acknowledgements.
+            for earlier in cluster_nodes() {
+                nodes.insert(earlier.node.clone(), vec![earlier.node.clone()]);
+            }
+        }
         // With two names, nothing that allows an action goes to either.
-        let names = |earlier: &KnownMachine| (earlier.node.clone(), vec![name.clone(), earlier.node.clone()]);
-        let nodes: BTreeMap<_, _> =
-            unchanged.chain(cluster_nodes().filter(|earlier| had_uuid(earlier)).map(names)).collect();
+        for earlier in cluster_nodes().filter(|earlier| had_uuid(earlier)) {
+            nodes.insert(earlier.node.clone(), vec![name.clone(), earlier.node.clone()]);
+        }
         ClusterSuccessor {
             from: from.clone(),
             to: to.clone(),
@@ -64,11 +69,10 @@ pub fn match_by_uuid(known: &mut [KnownMachine], index: usize, uuid: &str, last_
     };
     let successors: Vec<ClusterSuccessor> = clusters.into_iter().map(successor).collect();
     // A removed cluster continues under the new name, including the nodes that have not responded yet.
-    for earlier in known
-        .iter_mut()
-        .filter(|earlier| successors.iter().any(|successor| successor.certain && successor.from == earlier.cluster))
-    {
-        earlier.cluster.clone_from(&to);
+    for earlier in known.iter_mut() {
+        if successors.iter().any(|successor| successor.certain && successor.from == earlier.cluster) {
+            earlier.cluster.clone_from(&to);
+        }
     }
     SuccessorsBody { last_run, successors, ..SuccessorsBody::default() }
 }

@@ -7,6 +7,10 @@ use proptest::prelude::*;
 use super::body::*;
 use super::*;
 
+type Strings3 = (String, String, String);
+type Strings4 = (String, String, String, String);
+type Strings5 = (String, String, String, String, String);
+
 fn arb_change() -> impl Strategy<Value = ConditionChange> {
     prop_oneof![
         Just(ConditionChange::Raised),
@@ -141,21 +145,71 @@ fn arb_changed() -> impl Strategy<Value = ChangedBody> {
     })
 }
 
+fn arb_finding() -> impl Strategy<Value = RecordBody> {
+    (any::<Strings3>(), (arb_change(), any::<bool>()), any::<(Option<u64>, Option<u64>, Option<(String, String)>)>())
+        .prop_map(|((finding, scope, text), (change, flapping), (vm_id, busiest_guest_id, value))| {
+            let template_vars = value.into_iter().collect();
+            RecordBody::Finding(FindingBody {
+                finding,
+                scope,
+                change,
+                flapping,
+                text,
+                vm_id,
+                busiest_guest_id,
+                template_vars,
+            })
+        })
+}
+
+fn arb_blocker() -> impl Strategy<Value = RecordBody> {
+    (any::<Strings5>(), (arb_change(), any::<bool>())).prop_map(
+        |((playbook, node, check, text, unblock_condition), (change, not_applicable))| {
+            RecordBody::Blocker(BlockerBody {
+                playbook,
+                node,
+                check,
+                change,
+                text,
+                unblock_condition,
+                not_applicable,
+                lacks_permission: !not_applicable,
+            })
+        },
+    )
+}
+
+fn arb_decision() -> impl Strategy<Value = RecordBody> {
+    let decision = any::<(Strings3, Option<String>, Option<String>, bool)>();
+    let passed_checks = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
+    (decision, passed_checks).prop_map(|(((run, playbook, node), incident, operator, unproven), passed_checks)| {
+        RecordBody::Decision(DecisionBody { run, incident, playbook, node, operator, unproven, passed_checks })
+    })
+}
+
+fn arb_run() -> impl Strategy<Value = RecordBody> {
+    let unresolved = (any::<(String, String)>(), arb_finding_refs())
+        .prop_map(|((playbook, node), findings)| UnresolvedEntry { playbook, node, findings });
+    (any::<Strings3>(), option::of(unresolved))
+        .prop_map(|((run, state, text), unresolved)| RecordBody::Run(RunBody { run, state, text, unresolved }))
+}
+
+fn arb_harm() -> impl Strategy<Value = RecordBody> {
+    let harm = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
+    harm.prop_map(|((run, playbook, node), (lost, text, ack_command), voters_before, voters_after)| {
+        RecordBody::Harm(HarmBody { run, playbook, node, lost, voters_before, voters_after, text, ack_command })
+    })
+}
+
+fn arb_incident() -> impl Strategy<Value = RecordBody> {
+    let incident = any::<(Strings3, Option<String>, Option<String>)>();
+    (incident, arb_finding_refs()).prop_map(|(((incident, state, text), root, root_scope), findings)| {
+        RecordBody::Incident(IncidentBody { incident, state, root, root_scope, findings, text })
+    })
+}
+
 /// Returns one strategy per record kind.
 fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
-    type Strings3 = (String, String, String);
-    type Strings4 = (String, String, String, String);
-    type Strings5 = (String, String, String, String, String);
-    let left = any::<(String, String)>();
-    let left = (left, arb_finding_refs()).prop_map(|((playbook, node), findings)| UnresolvedEntry {
-        playbook,
-        node,
-        findings,
-    });
-    let passed = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
-    let decision = any::<(Strings3, Option<String>, Option<String>, bool)>();
-    let harm = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
-    let incident = any::<(Strings3, Option<String>, Option<String>)>();
     vec![
         arb_start().prop_map(RecordBody::Start).boxed(),
         arb_text().prop_map(RecordBody::ShuttingDown).boxed(),
@@ -164,81 +218,20 @@ fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
             .prop_map(|(by, text)| RecordBody::LossAcknowledged(LossAckBody { operator: by, text }))
             .boxed(),
         any::<std::collections::BTreeMap<String, String>>().prop_map(RecordBody::Layers).boxed(),
-        (
-            any::<Strings3>(),
-            (arb_change(), any::<bool>()),
-            any::<(Option<u64>, Option<u64>, Option<(String, String)>)>(),
-        )
-            .prop_map(|((finding, scope, text), (change, passes), (vm, neighbour, value))| {
-                let values = value.into_iter().collect();
-                RecordBody::Finding(FindingBody {
-                    finding,
-                    scope,
-                    change,
-                    flapping: passes,
-                    text,
-                    vm_id: vm,
-                    busiest_guest_id: neighbour,
-                    template_vars: values,
-                })
-            })
-            .boxed(),
-        (incident, arb_finding_refs())
-            .prop_map(|(((incident, state, text), root, root_scope), findings)| {
-                RecordBody::Incident(IncidentBody { incident, state, root, root_scope, findings, text })
-            })
-            .boxed(),
-        (any::<Strings5>(), (arb_change(), any::<bool>()))
-            .prop_map(|((playbook, node, check, text, unblock_condition), (change, elsewhere))| {
-                RecordBody::Blocker(BlockerBody {
-                    playbook,
-                    node,
-                    check,
-                    change,
-                    text,
-                    unblock_condition,
-                    not_applicable: elsewhere,
-                    lacks_permission: !elsewhere,
-                })
-            })
-            .boxed(),
+        arb_finding().boxed(),
+        arb_incident().boxed(),
+        arb_blocker().boxed(),
         any::<Strings4>()
             .prop_map(|(run, playbook, node, text)| RecordBody::Announced(AnnouncedBody { run, playbook, node, text }))
             .boxed(),
-        (decision, passed)
-            .prop_map(|(((run, playbook, node), incident, by, unproven), passed)| {
-                RecordBody::Decision(DecisionBody {
-                    run,
-                    incident,
-                    playbook,
-                    node,
-                    operator: by,
-                    unproven,
-                    passed_checks: passed,
-                })
-            })
-            .boxed(),
+        arb_decision().boxed(),
         any::<Strings5>()
             .prop_map(|(run, step, action, outcome, text)| {
                 RecordBody::Outcome(OutcomeBody { run, step, action, outcome, text })
             })
             .boxed(),
-        (any::<Strings3>(), option::of(left))
-            .prop_map(|((run, state, text), left)| RecordBody::Run(RunBody { run, state, text, unresolved: left }))
-            .boxed(),
-        harm.prop_map(|((run, playbook, node), (lost, text, acknowledged_by), before, left)| {
-            RecordBody::Harm(HarmBody {
-                run,
-                playbook,
-                node,
-                lost,
-                voters_before: before,
-                voters_after: left,
-                text,
-                ack_command: acknowledged_by,
-            })
-        })
-        .boxed(),
+        arb_run().boxed(),
+        arb_harm().boxed(),
         arb_command().prop_map(RecordBody::Command).boxed(),
         any::<(bool, Option<i64>, Vec<String>, String)>()
             .prop_map(|(direct, direct_since_ms, ready, text)| {

@@ -124,13 +124,8 @@ fn restores_open_incidents_and_unresolved_runs() {
     drop(opened);
     let saved = restore::load_saved_state(&open_journal(live.path()), None);
     let open_incidents = saved.incidents.get("lab").unwrap();
-    assert_eq!(
-        open_incidents
-            .iter()
-            .map(|saved_incident| (saved_incident.id.as_str(), saved_incident.findings.len()))
-            .collect::<Vec<_>>(),
-        [("I-1", 2)]
-    );
+    let finding_counts: Vec<_> = open_incidents.iter().map(|open| (open.id.as_str(), open.findings.len())).collect();
+    assert_eq!(finding_counts, [("I-1", 2)]);
     let unresolved_playbooks = |saved: &SavedState| {
         saved.unresolved.get("lab").into_iter().flatten().map(|run| run.playbook.clone()).collect()
     };
