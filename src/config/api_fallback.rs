@@ -1,12 +1,14 @@
 //! `lifeline:` in a cluster: the API fallback, a way to the API servers that does not need the VIP.
 //!
 //! ```yaml
-//! lifeline: listen: 127.0.0.1:16443      # forwards to the best ready API server; without it there is no API fallback
-//! connections: 256             # at most so many at once; this is the default kubeconfig:                  # for
-//! people, written anew whenever the route changes; optional file: lifeline.kubeconfig from: admin.kubeconfig     # the
-//! context, user and CA are copied from it; without it there is no user context: admin@prod        # one of its
-//! contexts; the default is its current context tls-server-name: prod.example   # what the certificates are checked
-//! against; see `FallbackKubeconfig::server_name`
+//! lifeline:
+//!   listen: 127.0.0.1:16443          # forwards to the best ready API server; without it nothing listens
+//!   connections: 256                 # the most concurrent connections; this is the default
+//!   kubeconfig:                      # optional; for operators, rewritten whenever the route changes
+//!     file: lifeline.kubeconfig
+//!     from: admin.kubeconfig         # the context, user and CA are copied from it; without it there is no user
+//!     context: admin@prod            # one of its contexts; the default is its current context
+//!     tls-server-name: prod.example  # the name that certificates must have; see `FallbackKubeconfig::server_name`
 //! ```
 
 use std::net::SocketAddr;
@@ -57,68 +59,70 @@ pub(super) struct FallbackPositions {
 
 /// Parses the key. `has_kubernetes` is whether the cluster has a credential for its API servers.
 pub(super) fn parse_api_fallback(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
     has_kubernetes: bool,
 ) -> (Option<ApiFallbackConfig>, FallbackPositions) {
-    let Some(map) = walk.map(node, "a lifeline", &key_names(keys::API_FALLBACK)) else {
+    let Some(map) = reader.map(node, "a lifeline", &key_names(keys::API_FALLBACK)) else {
         return (None, FallbackPositions::default());
     };
     if !has_kubernetes {
         let text =
             "a lifeline needs the key \"kubernetes\" beside it: without it nobody asks which API server is ready";
-        walk.error(node.position, text.to_owned());
+        reader.error(node.position, text.to_owned());
     }
     let listen = map.get("listen");
     let kubeconfig = map.get("kubeconfig");
     if listen.is_none() && kubeconfig.is_none() {
-        walk.error(node.position, "a lifeline has the key \"listen\", \"kubeconfig\", or both".to_owned());
+        reader.error(node.position, "a lifeline has the key \"listen\", \"kubeconfig\", or both".to_owned());
     }
     let positions = FallbackPositions {
         listen: listen.map(|value| value.position),
         kubeconfig: kubeconfig.map(|value| value.position),
     };
     let fallback = ApiFallbackConfig {
-        listen: listen.and_then(|node| parse_listen_addr(walk, node)),
-        max_connections: parse_max_connections(walk, &map),
-        kubeconfig: kubeconfig.and_then(|node| self::parse_kubeconfig(walk, node, base_dir)),
+        listen: listen.and_then(|node| parse_listen_addr(reader, node)),
+        max_connections: parse_max_connections(reader, &map),
+        kubeconfig: kubeconfig.and_then(|node| parse_kubeconfig(reader, node, base_dir)),
     };
     (Some(fallback), positions)
 }
 
-fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
-    let address = canonicalize_addr(walk.parse(node, "listen", LISTEN_FORMAT)?);
+fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
+    let address = canonicalize_addr(reader.parse(node, "listen", LISTEN_FORMAT)?);
     if address.port() == 0 {
-        walk.error(node.position, format!("listen {address} has port 0"));
+        reader.error(node.position, format!("listen {address} has port 0"));
         return None;
     }
     if address.ip().is_unspecified() || address.ip().is_multicast() {
         let text =
             format!("listen {address} is not one address of this machine; write out the one that may be reached");
-        walk.error(node.position, text);
+        reader.error(node.position, text);
         return None;
     }
     Some(address)
 }
 
-fn parse_max_connections(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> usize {
+fn parse_max_connections(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> usize {
     map.get("connections")
-        .and_then(|node| walk.count(node, "connections", MAX_CONNECTIONS))
+        .and_then(|node| reader.count(node, "connections", MAX_CONNECTIONS))
         .unwrap_or(DEFAULT_CONNECTIONS)
 }
 
-fn parse_kubeconfig(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<FallbackKubeconfig> {
-    let map = walk.map(node, "a kubeconfig", &key_names(keys::KUBECONFIG))?;
-    let text = |key: &str| map.get(key).and_then(|node| walk.text(node, key)).map(str::to_owned);
-    let file = parse_path(walk, &map, "file", state_dir(base_dir))?;
+fn parse_kubeconfig(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<FallbackKubeconfig> {
+    let map = reader.map(node, "a kubeconfig", &key_names(keys::KUBECONFIG))?;
+    let text = |key: &str| map.get(key).and_then(|node| reader.text(node, key)).map(str::to_owned);
+    let file = parse_path(reader, &map, "file", state_dir(base_dir))?;
     let source = text("from").map(|source| base_dir.join(source));
     if source.as_ref() == Some(&file) {
         let text = "a kubeconfig is not written over the one that it is made from; name another file";
-        walk.error(node.position, text.to_owned());
+        reader.error(node.position, text.to_owned());
     }
-    if let (None, Some(context)) = (&source, map.get("context")) {
-        walk.error(context.position, "a context is one of the file that the key \"from\" names".to_owned());
+    if source.is_none()
+        && let Some(context) = map.get("context")
+    {
+        reader.error(context.position, "a context is one of the file that the key \"from\" names".to_owned());
     }
     Some(FallbackKubeconfig { file, source, context: text("context"), server_name: text("tls-server-name") })
 }

@@ -21,7 +21,9 @@ pub fn list_changes(old: &Config, new: &Config) -> Vec<String> {
     diff_nodes("", tree(old).as_ref(), tree(new).as_ref(), &mut lines);
     let omitted = lines.len().saturating_sub(MAX_CHANGES_LISTED);
     lines.truncate(MAX_CHANGES_LISTED);
-    lines.extend((omitted > 0).then(|| format!("{omitted} more changes")));
+    if omitted > 0 {
+        lines.push(format!("{omitted} more changes"));
+    }
     lines
 }
 
@@ -38,16 +40,16 @@ pub fn check_reloadable(old: &Config, new: &Config) -> Result<(), YamlErrors> {
         ("logs", old.logs != new.logs),
         ("names", old.host_names != new.host_names),
     ];
-    let walk = YamlReader::new(&new.file, &new.text);
-    let root = yaml::parse(&walk);
+    let reader = YamlReader::new(&new.file, &new.text);
+    let root = yaml::parse(&reader);
     for (key, _) in restart_keys.iter().filter(|(_, differs)| *differs) {
         let text = format!("`{key}` cannot change while defib runs; restart defib to change it");
         match root.as_ref().and_then(|root| root.get(key)) {
-            Some(node) => walk.error(node.position, text),
-            None => walk.file_error(text),
+            Some(node) => reader.error(node.position, text),
+            None => reader.file_error(text),
         }
     }
-    walk.finish(Some(()))
+    reader.finish(Some(()))
 }
 
 impl ClusterConfig {
@@ -90,7 +92,10 @@ fn diff_nodes(path: &str, old: Option<&YamlNode>, new: Option<&YamlNode>, lines:
     let before = old.map(to_flow_style);
     let after = new.map(to_flow_style);
     if before != after {
-        let display = |text: Option<String>| text.map_or_else(|| "not set".to_owned(), |text| truncate_value(&text));
+        let display = |text: Option<String>| match text {
+            Some(text) => truncate_value(&text),
+            None => "not set".to_owned(),
+        };
         lines.push(format!("{path}: {} → {}", display(before), display(after)));
     }
 }

@@ -56,60 +56,63 @@ pub(super) struct ParsedCluster {
     pub(super) fallback_positions: FallbackPositions,
 }
 
-/// Parses one entry. Invalid parts are omitted and reported to `walk`.
+/// Parses one entry. Invalid parts are omitted and reported to `reader`.
 pub(super) fn parse_cluster(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &yaml::YamlNode,
     globals: &GlobalSettings<'_>,
 ) -> Option<ParsedCluster> {
-    let GlobalSettings { base_dir, thresholds: defaults, hypervisors, logs_dir: logs } = *globals;
-    let map = walk.map(node, "a cluster", &key_names(keys::CLUSTER))?;
-    let name_node = walk.required(&map, "name");
-    let name = name_node.and_then(|node| walk.name(node, "cluster name"));
-    let vip_node = map.get("vip");
-    let vip = vip::parse_vip(walk, &map, DEFAULT_PORTS.apiserver);
-    let vip_socket = vip.as_ref().and_then(VipConfig::socket_addr).zip(vip_node.map(|node| node.position));
-    let named_hypervisor = map.get("hypervisor").and_then(|node| parse_hypervisor_ref(walk, node, hypervisors));
-    let parsed_nodes = walk.required(&map, "nodes").map_or_else(Vec::new, |node| parse_nodes(walk, node, vip_socket));
-    let vms = collect_vms(walk, &map, named_hypervisor.as_ref(), &parsed_nodes);
+    let GlobalSettings { base_dir, thresholds: defaults, hypervisors, logs_dir } = *globals;
+    let map = reader.map(node, "a cluster", &key_names(keys::CLUSTER))?;
+    let name_node = reader.required(&map, "name");
+    let name = name_node.and_then(|node| reader.name(node, "cluster name"));
+    let vip = vip::parse_vip(reader, &map, DEFAULT_PORTS.apiserver);
+    let vip_position = map.get("vip").map(|node| node.position);
+    let vip_socket = vip.as_ref().and_then(VipConfig::socket_addr).zip(vip_position);
+    let named_hypervisor = map.get("hypervisor").and_then(|node| parse_hypervisor_ref(reader, node, hypervisors));
+    let parsed_nodes =
+        reader.required(&map, "nodes").map(|node| parse_nodes(reader, node, vip_socket)).unwrap_or_default();
+    let vms = collect_vms(reader, &map, named_hypervisor.as_ref(), &parsed_nodes);
     let (nodes, address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
-    let playbook_list = |key: &str| map.get(key).map_or_else(Vec::new, |node| parse_allowed_playbooks(walk, node));
+    let playbook_list = |key: &str| map.get(key).map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
     let allowed = playbook_list("arm");
     let unproven = playbook_list("arm-unproven");
-    walk.check_unique("playbook", allowed.iter().chain(&unproven).map(|(name, position)| (name, *position)));
-    let maintenance = map.get("maintenance").map_or_else(Vec::new, |node| maintenance::parse_maintenance(walk, node));
-    let thresholds = map
-        .get("thresholds")
-        .map_or_else(|| defaults.clone(), |node| thresholds::parse_thresholds(walk, node, defaults));
+    reader.check_unique("playbook", allowed.iter().chain(&unproven).map(|(name, position)| (name, *position)));
+    let maintenance =
+        map.get("maintenance").map(|node| maintenance::parse_maintenance(reader, node)).unwrap_or_default();
+    let thresholds = match map.get("thresholds") {
+        Some(node) => thresholds::parse_thresholds(reader, node, defaults),
+        None => defaults.clone(),
+    };
     let has_kubernetes = map.get("kubernetes").is_some();
     let fallback =
-        map.get("lifeline").map(|node| api_fallback::parse_api_fallback(walk, node, base_dir, has_kubernetes));
+        map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has_kubernetes));
     let (fallback, fallback_positions) = fallback.unwrap_or_default();
     let allowed_positions = allowed.iter().chain(&unproven).map(|(_, position)| *position).collect();
     let playbook_names = |allowed: Vec<(String, SourcePosition)>| allowed.into_iter().map(|(name, _)| name).collect();
     let snapshots = map
         .get("snapshots")
-        .and_then(|node| snapshots::parse_snapshots(walk, node, base_dir, map.get("etcd").is_some()));
-    let ports = parse_ports(walk, &map);
-    let etcd = parse_credential(walk, &map, "etcd", base_dir);
+        .and_then(|node| snapshots::parse_snapshots(reader, node, base_dir, map.get("etcd").is_some()));
+    let ports = parse_ports(reader, &map);
+    let etcd = parse_credential(reader, &map, "etcd", base_dir);
     Some(ParsedCluster {
-        name_position: name_node.filter(|_| name.is_some()).map(|node| node.position),
-        vip_position: vip_node.map(|node| node.position),
+        name_position: if name.is_some() { name_node.map(|node| node.position) } else { None },
+        vip_position,
         address_positions,
         vms,
         allowed_positions,
         fallback_positions,
         cluster: ClusterConfig {
-            cluster_api: parse_cluster_api(walk, &map, base_dir, name.as_deref()),
+            cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
             vip,
             nodes,
             ports,
-            kubernetes: parse_kubernetes(walk, &map, base_dir),
-            etcd_metrics: parse_etcd_metrics(walk, &map, etcd.is_some(), ports.etcd),
+            kubernetes: parse_kubernetes(reader, &map, base_dir),
+            etcd_metrics: parse_etcd_metrics(reader, &map, etcd.is_some(), ports.etcd),
             etcd,
-            talos: parse_talos(walk, &map, base_dir),
+            talos: parse_talos(reader, &map, base_dir),
             hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
             allowed_playbooks: playbook_names(allowed),
             allowed_unproven: playbook_names(unproven),
@@ -117,44 +120,45 @@ pub(super) fn parse_cluster(
             thresholds,
             snapshots,
             api_fallback: fallback,
-            logs_dir: logs.map(Path::to_owned),
-            owner: parse_single_line(walk, &map, "owner"),
-            runbook: parse_single_line(walk, &map, "runbook"),
+            logs_dir: logs_dir.map(Path::to_owned),
+            owner: parse_single_line(reader, &map, "owner"),
+            runbook: parse_single_line(reader, &map, "runbook"),
         },
     })
 }
 
 /// Returns the name under `hypervisors` and the hypervisor itself. The inner value is `None` if that entry is invalid.
 fn parse_hypervisor_ref(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &yaml::YamlNode,
     known: &HypervisorsByName,
 ) -> Option<(String, Option<HypervisorConfig>)> {
-    let name = walk.text(node, "hypervisor")?;
+    let name = reader.text(node, "hypervisor")?;
     if known.is_empty() {
-        walk.error(
+        reader.error(
             node.position,
             format!("hypervisor {} does not exist; write it under \"hypervisors\"", yaml::quote_value(name)),
         );
         return None;
     }
     let find = |name: &str| known.iter().find(|(candidate, _)| candidate == name).cloned();
-    walk.keyword(node.position, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
+    reader.keyword(node.position, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
 }
 
 /// Returns the VMs that the nodes refer to.
 fn collect_vms(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     map: &YamlMap<'_>,
     named_hypervisor: Option<&(String, Option<HypervisorConfig>)>,
     nodes: &[ParsedNode],
 ) -> Vec<(String, SourcePosition)> {
     let mut vms = Vec::new();
-    for (vm, position) in nodes.iter().filter_map(|parsed| parsed.node.vm_id.zip(parsed.vm_position)) {
+    for parsed in nodes {
+        let (Some(vm), Some(position)) = (parsed.node.vm_id, parsed.vm_position) else { continue };
         match named_hypervisor {
             Some((hypervisor, _)) => vms.push((format!("{vm} of {hypervisor}"), position)),
             None if map.get("hypervisor").is_some() => {}
-            None => walk.error(position, "vm needs the key \"hypervisor\" in its cluster".to_owned()),
+            None => reader.error(position, "vm needs the key \"hypervisor\" in its cluster".to_owned()),
         }
     }
     vms
@@ -168,81 +172,85 @@ struct ParsedNode {
 }
 
 fn parse_nodes(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &yaml::YamlNode,
     vip: Option<(SocketAddr, SourcePosition)>,
 ) -> Vec<ParsedNode> {
-    let items = walk.list(node, "nodes").unwrap_or_default();
+    let items = reader.list(node, "nodes").unwrap_or_default();
     if items.is_empty() {
-        walk.error(node.position, "nodes is empty; a cluster has at least one".to_owned());
+        reader.error(node.position, "nodes is empty; a cluster has at least one".to_owned());
     }
     if items.len() > MAX_NODES {
         let text = format!("{} nodes are more than {MAX_NODES}; only control-plane nodes are watched", items.len());
-        walk.error(node.position, text);
+        reader.error(node.position, text);
         return Vec::new();
     }
     let mut node_names = Vec::new();
     let mut addresses = Vec::new();
     let mut nodes = Vec::new();
     for item in items {
-        let Some(map) = walk.map(item, "a node", &key_names(keys::NODE)) else { continue };
-        let name = walk.required(&map, "name").and_then(|value| Some((walk.name(value, "node name")?, value.position)));
-        let address = walk
+        let Some(map) = reader.map(item, "a node", &key_names(keys::NODE)) else { continue };
+        let name =
+            reader.required(&map, "name").and_then(|value| Some((reader.name(value, "node name")?, value.position)));
+        let address = reader
             .required(&map, "address")
-            .and_then(|value| Some((parse_node_address(walk, value, vip)?, value.position)));
-        let vm = map.get("vm").and_then(|value| Some((parse_vm_id(walk, value)?, value.position))).unzip();
+            .and_then(|value| Some((parse_node_address(reader, value, vip)?, value.position)));
+        let (vm_id, vm_position) =
+            map.get("vm").and_then(|value| Some((parse_vm_id(reader, value)?, value.position))).unzip();
         node_names.extend(name.clone());
         addresses.extend(address);
         if let (Some((name, _)), Some((address, position))) = (name, address) {
             nodes.push(ParsedNode {
-                node: NodeConfig { name, address, vm_id: vm.0 },
+                node: NodeConfig { name, address, vm_id },
                 address_position: position,
-                vm_position: vm.1,
+                vm_position,
             });
         }
     }
-    walk.check_unique("node name", node_names);
-    walk.check_unique("node address", addresses);
+    reader.check_unique("node name", node_names);
+    reader.check_unique("node address", addresses);
     nodes
 }
 
 fn parse_node_address(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     node: &yaml::YamlNode,
     vip: Option<(SocketAddr, SourcePosition)>,
 ) -> Option<IpAddr> {
-    let address: IpAddr = walk.parse(node, "node address", "an address such as 192.0.2.1, without a port")?;
+    let address: IpAddr = reader.parse(node, "node address", "an address such as 192.0.2.1, without a port")?;
     let address = address.to_canonical();
-    if let Some((_, SourcePosition { line, .. })) = vip.filter(|(vip, _)| vip.ip() == address) {
+    if let Some((vip_address, SourcePosition { line, .. })) = vip
+        && vip_address.ip() == address
+    {
         let text = format!("node address {address} is the vip's own, on line {line}; a node needs its own address");
-        walk.error(node.position, text);
+        reader.error(node.position, text);
         return None;
     }
-    check_unicast(walk, node.position, "node address", address).then_some(address)
+    if check_unicast(reader, node.position, "node address", address) { Some(address) } else { None }
 }
 
-fn parse_vm_id(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
+fn parse_vm_id(reader: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
     let expected = "a VM's id, such as 101";
-    let id: usize = walk.parse(node, "vm", expected)?;
+    let id: usize = reader.parse(node, "vm", expected)?;
     if !(MIN_VM_ID..=MAX_VM_ID).contains(&id) {
-        walk.error(node.position, format!("vm {id} is not {expected}: Proxmox begins with {MIN_VM_ID}"));
+        reader.error(node.position, format!("vm {id} is not {expected}: Proxmox begins with {MIN_VM_ID}"));
         return None;
     }
     u64::try_from(id).ok()
 }
 
-fn parse_allowed_playbooks(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Vec<(String, SourcePosition)> {
-    let items = walk.list_up_to(node, "arm", MAX_ALLOWED_PLAYBOOKS).unwrap_or_default();
-    items.iter().filter_map(|item| Some((walk.name(item, "playbook name")?, item.position))).collect()
+fn parse_allowed_playbooks(reader: &YamlReader<'_>, node: &yaml::YamlNode) -> Vec<(String, SourcePosition)> {
+    let items = reader.list_up_to(node, "arm", MAX_ALLOWED_PLAYBOOKS).unwrap_or_default();
+    items.iter().filter_map(|item| Some((reader.name(item, "playbook name")?, item.position))).collect()
 }
 
-fn parse_ports(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
-    let Some(map) = map.get("ports").and_then(|node| walk.map(node, "ports", &key_names(keys::PORTS))) else {
+fn parse_ports(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
+    let Some(map) = map.get("ports").and_then(|node| reader.map(node, "ports", &key_names(keys::PORTS))) else {
         return DEFAULT_PORTS;
     };
     let port = |key: &str, default_port: u16| {
         let Some(node) = map.get(key) else { return default_port };
-        walk.parse(node, key, "a port from 1 to 65535").map_or(default_port, std::num::NonZeroU16::get)
+        reader.parse(node, key, "a port from 1 to 65535").map_or(default_port, std::num::NonZeroU16::get)
     };
     NodePorts {
         apiserver: port("apiserver", DEFAULT_PORTS.apiserver),
@@ -252,85 +260,86 @@ fn parse_ports(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
 }
 
 /// `{ ca, certificate, key }` or `{ kubeconfig, context }`.
-fn parse_kubernetes(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<KubernetesCredential> {
+fn parse_kubernetes(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<KubernetesCredential> {
     let node = map.get("kubernetes")?;
-    let fields = walk.map(node, "a credential", &key_names(keys::KUBERNETES))?;
+    let fields = reader.map(node, "a credential", &key_names(keys::KUBERNETES))?;
     if fields.get("kubeconfig").is_none() && fields.get("context").is_none() {
-        return parse_pem_paths(walk, &fields, base_dir).map(KubernetesCredential::Pem);
+        return parse_pem_paths(reader, &fields, base_dir).map(KubernetesCredential::Pem);
     }
     for key in key_names(keys::PEM) {
         if let Some(node) = fields.get(key) {
             let text =
                 format!("{key} does not stand beside a kubeconfig: kubernetes has that, or ca, certificate and key");
-            walk.error(node.position, text);
+            reader.error(node.position, text);
         }
     }
-    let kubeconfig = parse_path(walk, &fields, "kubeconfig", base_dir);
-    let context = fields.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
+    let kubeconfig = parse_path(reader, &fields, "kubeconfig", base_dir);
+    let context = fields.get("context").and_then(|node| reader.text(node, "context")).map(str::to_owned);
     Some(KubernetesCredential::Kubeconfig(KubeconfigUser { kubeconfig: kubeconfig?, context }))
 }
 
-fn parse_credential(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PemFilePaths> {
-    parse_pem_paths(walk, &walk.map(map.get(key)?, "a credential", &key_names(keys::PEM))?, base_dir)
+fn parse_credential(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PemFilePaths> {
+    parse_pem_paths(reader, &reader.map(map.get(key)?, "a credential", &key_names(keys::PEM))?, base_dir)
 }
 
-fn parse_pem_paths(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<PemFilePaths> {
-    let ca = parse_path(walk, map, "ca", base_dir);
-    let certificate = parse_path(walk, map, "certificate", base_dir);
-    let key = parse_path(walk, map, "key", base_dir);
+fn parse_pem_paths(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<PemFilePaths> {
+    let ca = parse_path(reader, map, "ca", base_dir);
+    let certificate = parse_path(reader, map, "certificate", base_dir);
+    let key = parse_path(reader, map, "key", base_dir);
     Some(PemFilePaths { ca: ca?, certificate: certificate?, key: key? })
 }
 
 /// `https://:2379`, `http://:2381` or `off`. The default with a credential is TLS on etcd's own port.
 fn parse_etcd_metrics(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     map: &YamlMap<'_>,
     has_credential: bool,
     default_port: u16,
 ) -> Option<EtcdMetricsConfig> {
     let Some(node) = map.get("etcd-metrics") else {
-        return has_credential.then_some(EtcdMetricsConfig { tls: true, port: default_port });
+        return if has_credential { Some(EtcdMetricsConfig { tls: true, port: default_port }) } else { None };
     };
-    let text = walk.text(node, "etcd-metrics")?;
+    let text = reader.text(node, "etcd-metrics")?;
     if text == "off" {
         return None;
     }
     let port =
         |scheme: &str| text.strip_prefix(scheme)?.trim_end_matches('/').parse().ok().map(std::num::NonZeroU16::get);
-    let (tls, plain) = (port("https://:"), port("http://:"));
-    if tls.is_some() && map.get("etcd").is_none() {
-        walk.error(node.position, format!("etcd-metrics {text} needs the key etcd: a certificate that etcd takes"));
-        return None;
+    if let Some(port) = port("https://:") {
+        if map.get("etcd").is_none() {
+            reader
+                .error(node.position, format!("etcd-metrics {text} needs the key etcd: a certificate that etcd takes"));
+            return None;
+        }
+        return Some(EtcdMetricsConfig { tls: true, port });
     }
-    let metrics = tls
-        .map(|port| EtcdMetricsConfig { tls: true, port })
-        .or(plain.map(|port| EtcdMetricsConfig { tls: false, port }));
-    if metrics.is_none() {
-        let expected = "https://:2379, http://:2381 or off; the address is each node's own";
-        walk.error(node.position, format!("etcd-metrics {text:?} is none of the forms {expected}"));
+    if let Some(port) = port("http://:") {
+        return Some(EtcdMetricsConfig { tls: false, port });
     }
-    metrics
+    let expected = "https://:2379, http://:2381 or off; the address is each node's own";
+    reader.error(node.position, format!("etcd-metrics {text:?} is none of the forms {expected}"));
+    None
 }
 
-fn parse_talos(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<TalosCredential> {
-    let map = walk.map(map.get("talos")?, "talos", &key_names(keys::TALOS))?;
-    let talosconfig = parse_path(walk, &map, "talosconfig", base_dir);
-    let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
+fn parse_talos(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<TalosCredential> {
+    let map = reader.map(map.get("talos")?, "talos", &key_names(keys::TALOS))?;
+    let talosconfig = parse_path(reader, &map, "talosconfig", base_dir);
+    let context = map.get("context").and_then(|node| reader.text(node, "context")).map(str::to_owned);
     Some(TalosCredential { talosconfig: talosconfig?, context })
 }
 
 /// `cluster_name` is the cluster's name in this file.
 fn parse_cluster_api(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     map: &YamlMap<'_>,
     base_dir: &Path,
     cluster_name: Option<&str>,
 ) -> Option<ClusterApiConfig> {
-    let map = walk.map(map.get("cluster-api")?, "cluster-api", &key_names(keys::CLUSTER_API))?;
-    let kubeconfig = parse_path(walk, &map, "kubeconfig", base_dir);
-    let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
+    let map = reader.map(map.get("cluster-api")?, "cluster-api", &key_names(keys::CLUSTER_API))?;
+    let kubeconfig = parse_path(reader, &map, "kubeconfig", base_dir);
+    let context = map.get("context").and_then(|node| reader.text(node, "context")).map(str::to_owned);
     let name_or =
-        |key, default: Option<&str>| map.get(key).map_or(default.map(str::to_owned), |node| walk.name(node, key));
+        |key, default: Option<&str>| map.get(key).map_or(default.map(str::to_owned), |node| reader.name(node, key));
     let namespace = name_or("namespace", Some("default"));
     let name = name_or("name", cluster_name);
     let management = KubeconfigUser { kubeconfig: kubeconfig?, context };
@@ -338,11 +347,11 @@ fn parse_cluster_api(
 }
 
 /// Parses text that screens and notifications show on one line.
-fn parse_single_line(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<String> {
+fn parse_single_line(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<String> {
     let node = map.get(key)?;
-    let text = walk.text(node, key)?.trim();
+    let text = reader.text(node, key)?.trim();
     if text.chars().any(char::is_control) || text.chars().count() > MAX_LINE_CHARS {
-        walk.error(node.position, format!("{key} must be one line of at most {MAX_LINE_CHARS} characters"));
+        reader.error(node.position, format!("{key} must be one line of at most {MAX_LINE_CHARS} characters"));
         return None;
     }
     Some(text.to_owned())

@@ -2,7 +2,7 @@
 //!
 //! A machine is identified by its IP address and Talos port, a VIP by its address and port. A machine in two clusters
 //! would have two action budgets, and the playbooks of both could act on it. Clusters with different ports may share an
-//! address, such as that of a load balancer or a port-forwarding router. See also `doubts`.
+//! address, such as that of a load balancer or a port-forwarding router. See also `warnings`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,24 +16,26 @@ use super::fields::listeners_conflict;
 /// Reports conflicts between clusters, and between clusters and the rest of the file. `listeners` holds the addresses
 /// on which defib itself listens.
 pub(super) fn check_across_clusters(
-    walk: &YamlReader<'_>,
+    reader: &YamlReader<'_>,
     clusters: &[ParsedCluster],
     network_checks: &[(SocketAddr, SourcePosition)],
     listeners: &[SocketAddr],
 ) {
-    walk.check_unique(
+    reader.check_unique(
         "cluster",
         clusters.iter().filter_map(|parsed| Some((&parsed.cluster.name, parsed.name_position?))),
     );
-    check_unique_machines(walk, clusters);
-    walk.check_unique("vm", clusters.iter().flat_map(|parsed| parsed.vms.iter().map(|(vm, position)| (vm, *position))));
-    check_api_fallbacks(walk, clusters, listeners);
-    let all_addresses = || clusters.iter().flat_map(cluster_addresses);
-    for (check, position) in
-        network_checks.iter().filter(|(check, _)| all_addresses().any(|entry| entry.address.ip() == check.ip()))
-    {
+    check_unique_machines(reader, clusters);
+    reader
+        .check_unique("vm", clusters.iter().flat_map(|parsed| parsed.vms.iter().map(|(vm, position)| (vm, *position))));
+    check_api_fallbacks(reader, clusters, listeners);
+    for (check, position) in network_checks {
+        let is_in_cluster = clusters.iter().flat_map(cluster_addresses).any(|entry| entry.address.ip() == check.ip());
+        if !is_in_cluster {
+            continue;
+        }
         let text = format!("canary {check} is part of a cluster; it must lie outside to tell whether we are connected");
-        walk.error(*position, text);
+        reader.error(*position, text);
     }
 }
 
@@ -48,22 +50,27 @@ struct ClusterAddress {
     position: SourcePosition,
 }
 
-fn cluster_addresses(parsed: &ParsedCluster) -> impl Iterator<Item = ClusterAddress> {
+fn cluster_addresses(parsed: &ParsedCluster) -> Vec<ClusterAddress> {
     let cluster = &parsed.cluster;
-    let vip = cluster.vip.as_ref().and_then(super::VipConfig::socket_addr).zip(parsed.vip_position);
-    let vip =
-        vip.map(|(address, position)| ClusterAddress { address, identity: address, label: "vip".to_owned(), position });
-    let node = |(node, position): (&super::NodeConfig, &SourcePosition)| ClusterAddress {
-        address: SocketAddr::new(node.address, cluster.ports.apiserver),
-        identity: SocketAddr::new(node.address, cluster.ports.talos),
-        label: format!("node {}", node.name),
-        position: *position,
-    };
-    vip.into_iter().chain(cluster.nodes.iter().zip(&parsed.address_positions).map(node))
+    let mut addresses = Vec::new();
+    if let Some(address) = cluster.vip.as_ref().and_then(super::VipConfig::socket_addr)
+        && let Some(position) = parsed.vip_position
+    {
+        addresses.push(ClusterAddress { address, identity: address, label: "vip".to_owned(), position });
+    }
+    for (node, position) in cluster.nodes.iter().zip(&parsed.address_positions) {
+        addresses.push(ClusterAddress {
+            address: SocketAddr::new(node.address, cluster.ports.apiserver),
+            identity: SocketAddr::new(node.address, cluster.ports.talos),
+            label: format!("node {}", node.name),
+            position: *position,
+        });
+    }
+    addresses
 }
 
 /// Checks that each machine is in one cluster only. Conflicts within a cluster are found when the cluster is parsed.
-fn check_unique_machines(walk: &YamlReader<'_>, clusters: &[ParsedCluster]) {
+fn check_unique_machines(reader: &YamlReader<'_>, clusters: &[ParsedCluster]) {
     let mut owners = BTreeMap::new();
     for (index, parsed) in clusters.iter().enumerate() {
         for ClusterAddress { identity: address, label, position, .. } in cluster_addresses(parsed) {
@@ -73,25 +80,25 @@ fn check_unique_machines(walk: &YamlReader<'_>, clusters: &[ParsedCluster]) {
                 .or_insert_with(|| (index, format!("on line {}, already: it is {name}'s {label}", position.line)));
             if *owner != index {
                 let label = if label == "vip" { "vip" } else { "node address" };
-                walk.error(position, format!("{label} {} belongs to another cluster, {first_use}", address.ip()));
+                reader.error(position, format!("{label} {} belongs to another cluster, {first_use}", address.ip()));
             }
         }
     }
 }
 
-fn check_api_fallbacks(walk: &YamlReader<'_>, clusters: &[ParsedCluster], listeners: &[SocketAddr]) {
+fn check_api_fallbacks(reader: &YamlReader<'_>, clusters: &[ParsedCluster], listeners: &[SocketAddr]) {
     let fallbacks = || {
         clusters.iter().filter_map(|parsed| Some((parsed.cluster.api_fallback.as_ref()?, parsed.fallback_positions)))
     };
     let listening = || fallbacks().filter_map(|(fallback, positions)| Some((fallback.listen?, positions.listen?)));
-    walk.check_unique("lifeline", listening());
+    reader.check_unique("lifeline", listening());
     let file = |(fallback, positions): (&'_ ApiFallbackConfig, FallbackPositions)| {
         Some((fallback.kubeconfig.as_ref()?.file.display().to_string(), positions.kubeconfig?))
     };
-    walk.check_unique("kubeconfig", fallbacks().filter_map(file));
+    reader.check_unique("kubeconfig", fallbacks().filter_map(file));
     for (address, position) in listening() {
         if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
-            walk.error(
+            reader.error(
                 position,
                 format!("lifeline {address} is where defib itself listens; give it a port of its own"),
             );
@@ -101,11 +108,11 @@ fn check_api_fallbacks(walk: &YamlReader<'_>, clusters: &[ParsedCluster], listen
         let is_same_address = |entry: &ClusterAddress| entry.address == address;
         for parsed in clusters {
             if let Some(ClusterAddress { label, position: conflict, .. }) =
-                cluster_addresses(parsed).find(is_same_address)
+                cluster_addresses(parsed).into_iter().find(is_same_address)
             {
                 let name = &parsed.cluster.name;
                 let line = conflict.line;
-                walk.error(
+                reader.error(
                     position,
                     format!(
                         "lifeline {address} would lead to itself: {name}'s {label}, on line {line}, has this address and port; \
