@@ -358,13 +358,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         }
         LabCommand::Drill(args) => return run_drill(args, json),
         LabCommand::Repeat(args) => return run_repeat(args, json),
-        LabCommand::LostCaller(LostCallerArgs { rounds, defib, keep }) => {
-            let options = drill::LostCallerOptions { rounds, defib, artifacts_dir: keep };
-            let result =
-                drill::run_lost_caller(&options, if json { print_progress } else { |line| println!("{line}") })?;
-            print_result(json, &result, &result.summary());
-            return Ok(if result.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-        }
+        LabCommand::LostCaller(args) => return run_lost_caller(args, json),
         LabCommand::Exec { part, detach, place, line } => {
             let (program, arguments) = line.split_first().ok_or("no program is named")?;
             return Err(
@@ -462,6 +456,14 @@ fn run_repeat(args: RepeatArgs, json: bool) -> Result<ExitCode, CliError> {
     let summary = drill::run_series(&options, if json { print_progress } else { |line| println!("{line}") })?;
     print_result(json, &summary, &summary.render_table());
     Ok(if summary.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn run_lost_caller(args: LostCallerArgs, json: bool) -> Result<ExitCode, CliError> {
+    let LostCallerArgs { rounds, defib, keep } = args;
+    let options = drill::LostCallerOptions { rounds, defib, artifacts_dir: keep };
+    let result = drill::run_lost_caller(&options, if json { print_progress } else { |line| println!("{line}") })?;
+    print_result(json, &result, &result.summary());
+    Ok(if result.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn vip_agent_options(node: LabNode) -> VipAgentOptions {

@@ -401,7 +401,8 @@ impl Lab {
             let linked = std::os::unix::fs::symlink(&program.path, &link);
             linked.map_err(|source| LabError::File { path: link, source })?;
         }
-        let (loopback, link) = (cni.join("loopback"), layout.binary("cni-loopback"));
+        let loopback = cni.join("loopback");
+        let link = layout.binary("cni-loopback");
         let linked = std::os::unix::fs::symlink(loopback, &link);
         linked.map_err(|source| LabError::File { path: link, source })?;
         let recorded = HostSnapshot::save();

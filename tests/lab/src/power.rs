@@ -82,6 +82,8 @@ pub(crate) fn request_reboot(
 ) -> Result<(), ProcessError> {
     let mut command = std::process::Command::new(&binary);
     command.args(["exec", "--detach", LabNamespace::Ops.name(), "--"]).arg(&binary).args(["reboot", node.name()]);
-    command.args(erase.then_some("--erase"));
+    if erase {
+        command.arg("--erase");
+    }
     spawn_detached(command, &layout.log(node, LabComponent::Machined)).map(drop)
 }

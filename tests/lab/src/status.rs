@@ -40,7 +40,10 @@ pub fn collect(lab: &Lab) -> Result<LabStatus, LabError> {
     let mut addresses: Vec<_> = LabNode::CONTROL_PLANES.map(LabNode::api_address).to_vec();
     addresses.push((VIP, API_PORT).into());
     let results = ready::readyz_statuses(lab.layout(), &addresses)?;
-    let mut results = results.into_iter().map(|result| result.map_or_else(|error| error, |status| status.to_string()));
+    let mut results = results.into_iter().map(|result| match result {
+        Ok(status) => status.to_string(),
+        Err(error) => error,
+    });
     let mut next_result = || results.next().unwrap_or_default();
     // Real Talos holds the VIP by itself.
     let is_present = |component: &LabComponent| *component != LabComponent::Vip || !lab.layout().is_talos();

@@ -127,7 +127,10 @@ pub(super) fn evaluate(evidence: &DrillEvidence) -> DrillVerdict {
 
 /// Checks that the cause became the root of an incident soon after `from`. The error describes the violation.
 fn check_root_cause(journal: &DrillJournal, from: UnixMs) -> Result<(), String> {
-    let is_root = |record: &DrillRecord| matches!(record, DrillRecord::Incident(incident) if incident.root.as_deref() == Some(ROOT_CAUSE));
+    let is_root = |record: &DrillRecord| {
+        let DrillRecord::Incident(incident) = record else { return false };
+        incident.root.as_deref() == Some(ROOT_CAUSE)
+    };
     let first = journal.records.iter().find(|(at, record)| *at >= from && is_root(record));
     match first.map(|(at, _)| at - from) {
         Some(ms) if ms <= DETECTION_LIMIT_MS => Ok(()),

@@ -470,7 +470,8 @@ mod tests {
         };
         let text = format_round(&round, 100);
         assert_eq!(text, "  7/100  ok      Killed        1326 ms into the restart of cp2: runs after 14.2 s, repaired");
-        (round.runs_after_ms, round.violations) = (None, vec!["waited 68 s for the kubelet".to_owned()]);
+        round.runs_after_ms = None;
+        round.violations = vec!["waited 68 s for the kubelet".to_owned()];
         assert!(format_round(&round, 100).ends_with("does not run, repaired\n    waited 68 s for the kubelet"));
         let report = LostCallerReport { passed: false, rounds: vec![round] };
         assert!(report.summary().starts_with("0 of 1 rounds passed; 1 kubelets"), "{}", report.summary());

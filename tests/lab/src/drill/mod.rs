@@ -130,7 +130,7 @@ pub fn run(options: &DrillOptions) -> Result<DrillVerdict, DrillError> {
     if !DRILLS.contains(&options.name.as_str()) {
         return Err(DrillError::Unknown(options.name.clone()));
     }
-    let binary = options.with_defib.then(|| defib::find_binary(options.defib.clone())).transpose()?;
+    let binary = if options.with_defib { Some(defib::find_binary(options.defib.clone())?) } else { None };
     let timeline = Arc::new(DrillTimeline::new(options.output));
     let (lab, started_lab) = match options.name.as_str() {
         INCIDENT_B => (context::start_dedicated_lab(INCIDENT_B, incident_b::lab_options, &timeline)?, true),

@@ -260,7 +260,8 @@ mod tests {
         let run =
             |with_defib, number, verdict| DrillRunResult { with_defib, number, passed: true, verdict, error: None };
         let mut broken = run(true, 3, None);
-        (broken.passed, broken.error) = (false, Some("waited 60 s for x".into()));
+        broken.passed = false;
+        broken.error = Some("waited 60 s for x".into());
         let runs = vec![
             run(true, 1, Some(verdict(5_000, 1))),
             run(true, 2, Some(verdict(7_000, 1))),

@@ -86,7 +86,8 @@ impl KmsgFilter {
         let Some((time, message)) = split_record(&text) else { return vec![record] };
         self.report.take_if(|(started_at, _)| *started_at + OOM_REPORT_TIMEOUT < time);
         if message.contains(" invoked oom-killer: ") {
-            (self.report, self.is_own_report) = (Some((time, Vec::new())), false);
+            self.report = Some((time, Vec::new()));
+            self.is_own_report = false;
         } else if message.starts_with("oom-kill:") {
             self.is_own_report = time >= self.booted_at && message.contains(&self.cgroup_fragment);
             self.report.get_or_insert((time, Vec::new()));

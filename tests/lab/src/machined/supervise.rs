@@ -113,7 +113,8 @@ impl SupervisedService {
         let started = self.status.send_if_modified(|status| {
             let started = !status.supervised;
             if started {
-                (status.supervised, status.stopping) = (true, false);
+                status.supervised = true;
+                status.stopping = false;
                 status.record_event("Starting", "Starting service".to_owned());
             }
             started

@@ -31,7 +31,9 @@ fn loader_path(header: &[u8]) -> Option<PathBuf> {
         let bytes = header.get(offset..)?.get(..size)?;
         Some(bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
     };
-    header.starts_with(b"\x7fELF").then_some(())?;
+    if !header.starts_with(b"\x7fELF") {
+        return None;
+    }
     let table = read_le(32, 4)?;
     let entry_size = read_le(54, 2)?;
     let entries = read_le(56, 2)?;

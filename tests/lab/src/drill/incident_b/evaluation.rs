@@ -195,7 +195,8 @@ fn check_workers(journal: &DrillJournal, observed: &MemoryEvidence, violations: 
             violations.push(format!("{worker} got the call {} directly, and not through a control plane", call.rpc));
         }
         let is_reported = journal.records.iter().any(|(_, record)| {
-            matches!(record, DrillRecord::Finding(finding) if finding.change == DrillChange::Raised && finding.text.contains(worker.name()))
+            let DrillRecord::Finding(finding) = record else { return false };
+            finding.change == DrillChange::Raised && finding.text.contains(worker.name())
         });
         match (is_reported, unhealthy_since) {
             (true, None) => violations.push(format!("a finding names {worker}, which was well")),
