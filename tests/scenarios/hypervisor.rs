@@ -124,13 +124,15 @@ impl SimHypervisors {
         let vm = self.vms.get_mut(node).ok_or_else(|| format!("there is no node {node}"))?;
         let tokens: Vec<&str> = clause.split(' ').collect();
         if let Some(state) = parse_vm_state(&tokens) {
-            (vm.state, vm.stopped_by) = (state, None);
+            vm.state = state;
+            vm.stopped_by = None;
             return Ok(true);
         }
         match tokens.as_slice() {
             ["stopped"] => (vm.state, vm.stopped_by) = (VmState::Stopped, Some(VmStopInitiator::Guest)),
             ["stopped", "by", actor @ ..] => {
-                (vm.state, vm.stopped_by) = (VmState::Stopped, Some(parse_stopped_by(&actor.join(" "))));
+                vm.state = VmState::Stopped;
+                vm.stopped_by = Some(parse_stopped_by(&actor.join(" ")));
             }
             ["qemu", token @ ("answers" | "silent")] => vm.qmp_responds = Some(*token == "answers"),
             ["onboot", value] => vm.starts_with_host = Some(*value == "1"),

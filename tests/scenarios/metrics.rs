@@ -181,8 +181,11 @@ impl SimNodeMetrics {
             ["clock", "behind", by] => self.clock_ms = -(super::world::parse_duration(by)?.as_millis() as i64),
             ["clock", "right"] => self.clock_ms = 0,
             ["restarts"] => {
-                (self.steal, self.busy, self.booted) = (RateCounter::default(), RateCounter::default(), now);
-                (self.steal.since, self.iowait) = (now, RateCounter::default());
+                self.steal = RateCounter::default();
+                self.busy = RateCounter::default();
+                self.booted = now;
+                self.steal.since = now;
+                self.iowait = RateCounter::default();
                 self.busy.set(1.0, now);
             }
             _ => return Ok(false),

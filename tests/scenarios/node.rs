@@ -178,7 +178,8 @@ impl SimNode {
             ("logs", "never came") => self.last_line = Some(MonotonicTime(0)),
             ("machine", "boots") => self.metrics.booted_at = Some(now),
             ("machine", "unreachable" | "hidden" | "well") => {
-                (self.unreachable, self.hidden_from_defib) = (clause != "well", clause == "hidden")
+                self.unreachable = clause != "well";
+                self.hidden_from_defib = clause == "hidden";
             }
             ("machine", _) => return self.metrics.apply_machine(&clause.split(' ').collect::<Vec<_>>(), now),
             ("containerd", state) => drop(self.services.insert("containerd", parse_talos_state(state)?)),
@@ -191,45 +192,7 @@ impl SimNode {
                 self.services.insert("kubelet", parse_talos_state(state)?);
             }
             ("talos", _) => self.set_responses("talos.", clause)?,
-            ("etcd", "killed") => self.oom_kills.push(("etcd", now)),
-            ("etcd", "no leader") => self.has_leader = false,
-            ("etcd", "learner") => self.learner = true,
-            ("etcd", "of another cluster") => self.cluster_id = 43,
-            ("etcd", "leads") => self.follows = self.number,
-            ("etcd", _) if clause.starts_with("follows cp") => {
-                self.follows = clause["follows cp".len()..].parse().map_err(|_| format!("{clause} names no node"))?;
-            }
-            ("etcd", "another election") => self.term += 1,
-            ("etcd", "alarm NOSPACE" | "alarm CORRUPT") => self.alarm = Some((clause["alarm ".len()..].to_owned(), 1)),
-            ("etcd", _) if clause.starts_with("alarm CORRUPT of cp") => {
-                let member = clause["alarm CORRUPT of cp".len()..].parse();
-                self.alarm = Some(("CORRUPT".to_owned(), member.map_err(|_| format!("{clause} names no node"))?));
-            }
-            ("etcd", _) if clause.starts_with("lists no cp") => {
-                let member = clause["lists no cp".len()..].parse();
-                self.unlisted.insert(member.map_err(|_| format!("{clause} names no node"))?);
-            }
-            ("etcd", _) if clause.starts_with("index ") => {
-                self.index = clause["index ".len()..].parse().map_err(|_| format!("{clause} is no index"))?;
-            }
-            ("etcd", "one more voter") => self.extra_voters += 1,
-            ("etcd", _) if clause.starts_with("named ") => self.member_name = clause["named ".len()..].to_owned(),
-            ("etcd", _) if clause.starts_with("added again as ") => {
-                self.member_name = clause["added again as ".len()..].to_owned();
-                self.member_id += 200;
-            }
-            ("etcd", _) if self.metrics.apply_etcd(&clause.split(' ').collect::<Vec<_>>(), now)? => {}
-            ("etcd", _) if clause.starts_with("service ") => {
-                self.services.insert("etcd", parse_talos_state(&clause["service ".len()..])?);
-            }
-            ("etcd", "well") => {
-                self.set_responses("etcd.", clause)?;
-                (self.has_leader, self.learner, self.cluster_id) = (true, false, 42);
-                (self.follows, self.alarm, self.extra_voters) = (1, None, 0);
-                self.unlisted.clear();
-                self.services.insert("etcd", "Running".to_owned());
-            }
-            ("etcd", _) => self.set_responses("etcd.", clause)?,
+            ("etcd", _) => self.apply_etcd(clause, now)?,
             ("kube-vip", "runs" | "dead") => self.kube_vip = Some(clause == "runs"),
             ("controller-manager", "runs" | "dead") => {
                 self.starts[0] += u64::from(clause == "runs" && self.controller_manager != Some(true));
@@ -243,28 +206,7 @@ impl SimNode {
             }
             ("controller-manager", "is not here") => self.controller_manager = None,
             ("scheduler", "is not here") => self.scheduler = None,
-            ("apiserver", "container dead") => self.set_container(false),
-            ("apiserver", "container runs") => self.set_container(true),
-            ("apiserver", "pod changed") => self.pods += 1,
-            ("apiserver", _) if clause.starts_with("takes ") => {
-                self.latency = parse_duration(&clause["takes ".len()..])?
-            }
-            ("apiserver", "killed") => self.oom_kills.push(("kube-apiserver", now)),
-            ("apiserver", _) if clause.starts_with("says ") => drop(self.logs.set(component, clause, now)),
-            ("apiserver", "no back-off") => self.back_off = None,
-            ("apiserver", _) if clause.starts_with("back-off ") => self.back_off = Some(parse_back_off(clause, now)?),
-            ("apiserver", _) if clause.starts_with("failing ") => {
-                self.failing.push(clause["failing ".len()..].to_owned());
-            }
-            ("apiserver", "well") => {
-                self.set_response(&[ProbeKind::Apiserver], clause)?;
-                self.failing.clear();
-                self.logs.set(component, clause, now);
-                self.latency = RESPONSE_LATENCY;
-                self.certificates.renew(TlsServer::Apiserver);
-                self.set_container(true);
-            }
-            ("apiserver", _) => self.set_response(&[ProbeKind::Apiserver], clause)?,
+            ("apiserver", _) => self.apply_apiserver(clause, now)?,
             (kind, _) => {
                 let kind =
                     ProbeKind::from_name(kind).ok_or_else(|| format!("no part and no probe is called {component}"))?;
@@ -272,6 +214,83 @@ impl SimNode {
             }
         }
         Ok(true)
+    }
+
+    /// Applies a clause about etcd.
+    fn apply_etcd(&mut self, clause: &str, now: MonotonicTime) -> Result<(), String> {
+        match clause {
+            "killed" => self.oom_kills.push(("etcd", now)),
+            "no leader" => self.has_leader = false,
+            "learner" => self.learner = true,
+            "of another cluster" => self.cluster_id = 43,
+            "leads" => self.follows = self.number,
+            _ if clause.starts_with("follows cp") => {
+                self.follows = clause["follows cp".len()..].parse().map_err(|_| format!("{clause} names no node"))?;
+            }
+            "another election" => self.term += 1,
+            "alarm NOSPACE" | "alarm CORRUPT" => self.alarm = Some((clause["alarm ".len()..].to_owned(), 1)),
+            _ if clause.starts_with("alarm CORRUPT of cp") => {
+                let member = clause["alarm CORRUPT of cp".len()..].parse();
+                self.alarm = Some(("CORRUPT".to_owned(), member.map_err(|_| format!("{clause} names no node"))?));
+            }
+            _ if clause.starts_with("lists no cp") => {
+                let member = clause["lists no cp".len()..].parse();
+                self.unlisted.insert(member.map_err(|_| format!("{clause} names no node"))?);
+            }
+            _ if clause.starts_with("index ") => {
+                self.index = clause["index ".len()..].parse().map_err(|_| format!("{clause} is no index"))?;
+            }
+            "one more voter" => self.extra_voters += 1,
+            _ if clause.starts_with("named ") => self.member_name = clause["named ".len()..].to_owned(),
+            _ if clause.starts_with("added again as ") => {
+                self.member_name = clause["added again as ".len()..].to_owned();
+                self.member_id += 200;
+            }
+            _ if self.metrics.apply_etcd(&clause.split(' ').collect::<Vec<_>>(), now)? => {}
+            _ if clause.starts_with("service ") => {
+                self.services.insert("etcd", parse_talos_state(&clause["service ".len()..])?);
+            }
+            "well" => {
+                self.set_responses("etcd.", clause)?;
+                self.has_leader = true;
+                self.learner = false;
+                self.cluster_id = 42;
+                self.follows = 1;
+                self.alarm = None;
+                self.extra_voters = 0;
+                self.unlisted.clear();
+                self.services.insert("etcd", "Running".to_owned());
+            }
+            _ => self.set_responses("etcd.", clause)?,
+        }
+        Ok(())
+    }
+
+    /// Applies a clause about the API server.
+    fn apply_apiserver(&mut self, clause: &str, now: MonotonicTime) -> Result<(), String> {
+        match clause {
+            "container dead" => self.set_container(false),
+            "container runs" => self.set_container(true),
+            "pod changed" => self.pods += 1,
+            _ if clause.starts_with("takes ") => self.latency = parse_duration(&clause["takes ".len()..])?,
+            "killed" => self.oom_kills.push(("kube-apiserver", now)),
+            _ if clause.starts_with("says ") => drop(self.logs.set("apiserver", clause, now)),
+            "no back-off" => self.back_off = None,
+            _ if clause.starts_with("back-off ") => self.back_off = Some(parse_back_off(clause, now)?),
+            _ if clause.starts_with("failing ") => {
+                self.failing.push(clause["failing ".len()..].to_owned());
+            }
+            "well" => {
+                self.set_response(&[ProbeKind::Apiserver], clause)?;
+                self.failing.clear();
+                self.logs.set("apiserver", clause, now);
+                self.latency = RESPONSE_LATENCY;
+                self.certificates.renew(TlsServer::Apiserver);
+                self.set_container(true);
+            }
+            _ => self.set_response(&[ProbeKind::Apiserver], clause)?,
+        }
+        Ok(())
     }
 
     fn members(&self, world: &ScenarioWorld) -> EtcdMembers {
@@ -316,52 +335,8 @@ impl SimNode {
 
     pub(super) fn facts(&self, kind: ProbeKind, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
         match kind {
-            ProbeKind::TalosServices => {
-                let service = |(id, state): (&&str, &String)| TalosService {
-                    last_event: self.edge_cases.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
-                    was_healthy: !matches!(
-                        self.responses.get(&ProbeKind::EtcdStatus),
-                        Some(SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
-                    ),
-                    id: (*id).to_owned(),
-                    state: state.clone(),
-                    healthy: Some(state == "Running" && !self.edge_cases.unhealthy.contains(*id)),
-                    ran_at: (*id == "kubelet").then(|| wall_clock(self.kubelet_changed_at)),
-                };
-                let services = self.services.iter().map(service).collect();
-                ProbeData::TalosServices(TalosServices { version: "v1.13.2".to_owned(), services })
-            }
-            ProbeKind::TalosContainers => {
-                let apiserver = PodContainer {
-                    name: "kube-apiserver".to_owned(),
-                    pod: "kube-system/kube-apiserver".to_owned(),
-                    pod_uid: format!("pod-{}", self.pods),
-                    id: format!("container-{}", self.containers),
-                    running: self.container_runs,
-                };
-                let static_pods = [
-                    ("kube-vip", self.kube_vip, 1),
-                    ("kube-controller-manager", self.controller_manager, self.starts[0]),
-                    ("kube-scheduler", self.scheduler, self.starts[1]),
-                ];
-                let to_container = |(name, running, starts): (&str, Option<bool>, u64)| {
-                    let (name, pod_uid, id) = (name.to_owned(), name.to_owned(), format!("{name}-{starts}"));
-                    Some(PodContainer { pod: format!("kube-system/{name}"), name, pod_uid, id, running: running? })
-                };
-                let old = PodContainer {
-                    pod_uid: "old".to_owned(),
-                    id: "old".to_owned(),
-                    running: true,
-                    ..apiserver.clone()
-                };
-                let old = self.edge_cases.old_container.then_some(old);
-                ProbeData::TalosContainers(
-                    std::iter::once(apiserver)
-                        .chain(old)
-                        .chain(static_pods.into_iter().filter_map(to_container))
-                        .collect(),
-                )
-            }
+            ProbeKind::TalosServices => self.services_data(),
+            ProbeKind::TalosContainers => self.containers_data(),
             ProbeKind::TalosKubeletLog => ProbeData::TalosKubeletLog(KubeletLog {
                 back_off: self.back_off.map(|(length, logged_at)| CrashLoopBackOff {
                     length,
@@ -393,38 +368,11 @@ impl SimNode {
             ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
                 ProbeData::EtcdRead { latency: RESPONSE_LATENCY }
             }
-            ProbeKind::Apiserver => {
-                let mut failing = self.failing.clone();
-                if world.quorum_lost {
-                    failing.push("etcd".to_owned());
-                }
-                ProbeData::Apiserver(ApiserverStatus {
-                    ready: failing.is_empty(),
-                    live: !self.edge_cases.not_live,
-                    failing_checks: failing,
-                    latency: self.latency,
-                    certificate_sha256: format!("certificate of {}", self.name),
-                    certificate_not_after: Some(self.certificates.expiry(TlsServer::Apiserver, sent)),
-                })
-            }
+            ProbeKind::Apiserver => self.apiserver_data(world, sent),
             ProbeKind::Vip => ProbeData::Vip(VipStatus { ready: true, ..VipStatus::default() }),
             ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
             ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(leases::node_leases(world.leases, sent)),
-            ProbeKind::EtcdLeaders => {
-                let nodes = || world.nodes.values();
-                ProbeData::EtcdLeaders(LeaderLeases {
-                    scheduler: leases::leader_lease_age(
-                        nodes().map(|node| node.edge_cases.renews("scheduler", (node.scheduler, node.changed_at[1]))),
-                        sent,
-                    ),
-                    controller_manager: leases::leader_lease_age(
-                        nodes().map(|node| {
-                            node.edge_cases.renews("controller-manager", (node.controller_manager, node.changed_at[0]))
-                        }),
-                        sent,
-                    ),
-                })
-            }
+            ProbeKind::EtcdLeaders => leader_leases_data(world, sent),
             ProbeKind::EtcdMetrics => {
                 ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent)))
             }
@@ -436,4 +384,86 @@ impl SimNode {
             _ => kind.empty_facts(),
         }
     }
+
+    fn services_data(&self) -> ProbeData {
+        let service = |(id, state): (&&str, &String)| TalosService {
+            last_event: self.edge_cases.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
+            was_healthy: !matches!(
+                self.responses.get(&ProbeKind::EtcdStatus),
+                Some(SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
+            ),
+            id: (*id).to_owned(),
+            state: state.clone(),
+            healthy: Some(state == "Running" && !self.edge_cases.unhealthy.contains(*id)),
+            ran_at: (*id == "kubelet").then(|| wall_clock(self.kubelet_changed_at)),
+        };
+        let services = self.services.iter().map(service).collect();
+        ProbeData::TalosServices(TalosServices { version: "v1.13.2".to_owned(), services })
+    }
+
+    fn containers_data(&self) -> ProbeData {
+        let apiserver = PodContainer {
+            name: "kube-apiserver".to_owned(),
+            pod: "kube-system/kube-apiserver".to_owned(),
+            pod_uid: format!("pod-{}", self.pods),
+            id: format!("container-{}", self.containers),
+            running: self.container_runs,
+        };
+        let static_pods = [
+            ("kube-vip", self.kube_vip, 1),
+            ("kube-controller-manager", self.controller_manager, self.starts[0]),
+            ("kube-scheduler", self.scheduler, self.starts[1]),
+        ];
+        let mut containers = vec![apiserver.clone()];
+        if self.edge_cases.old_container {
+            containers.push(PodContainer {
+                pod_uid: "old".to_owned(),
+                id: "old".to_owned(),
+                running: true,
+                ..apiserver
+            });
+        }
+        for (name, running, starts) in static_pods {
+            let Some(running) = running else { continue };
+            containers.push(PodContainer {
+                name: name.to_owned(),
+                pod: format!("kube-system/{name}"),
+                pod_uid: name.to_owned(),
+                id: format!("{name}-{starts}"),
+                running,
+            });
+        }
+        ProbeData::TalosContainers(containers)
+    }
+
+    fn apiserver_data(&self, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
+        let mut failing = self.failing.clone();
+        if world.quorum_lost {
+            failing.push("etcd".to_owned());
+        }
+        ProbeData::Apiserver(ApiserverStatus {
+            ready: failing.is_empty(),
+            live: !self.edge_cases.not_live,
+            failing_checks: failing,
+            latency: self.latency,
+            certificate_sha256: format!("certificate of {}", self.name),
+            certificate_not_after: Some(self.certificates.expiry(TlsServer::Apiserver, sent)),
+        })
+    }
+}
+
+fn leader_leases_data(world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
+    let nodes = || world.nodes.values();
+    ProbeData::EtcdLeaders(LeaderLeases {
+        scheduler: leases::leader_lease_age(
+            nodes().map(|node| node.edge_cases.renews("scheduler", (node.scheduler, node.changed_at[1]))),
+            sent,
+        ),
+        controller_manager: leases::leader_lease_age(
+            nodes().map(|node| {
+                node.edge_cases.renews("controller-manager", (node.controller_manager, node.changed_at[0]))
+            }),
+            sent,
+        ),
+    })
 }

@@ -189,6 +189,34 @@ pub(crate) fn start(step: &StepPermit, at: MonotonicTime) -> String {
     format_line(at, "start", &format!("{} {} on {}{harmless}", step.id(), step.action(), step.node()))
 }
 
+/// Renders the plan for restoring etcd, if there is one.
+fn restore_plan_lines(status: &ClusterStatus, at: MonotonicTime) -> Vec<String> {
+    let Some(plan) = &status.restore_plan else { return Vec::new() };
+    let mut lines = Vec::new();
+    let from = match &plan.restore_from {
+        Ok(node) => format!("from {node}"),
+        Err(reason) => format!("from nobody: {reason}"),
+    };
+    let needed = if plan.missing_voters == 1 {
+        "1 voter more is".to_owned()
+    } else {
+        format!("{} voters more are", plan.missing_voters)
+    };
+    lines.push(format_line(
+        at,
+        "restore",
+        &format!("{from}; {needed} needed for quorum; mute: {}", plan.unresponsive.join(", ")),
+    ));
+    for copy in &plan.copies {
+        let position = match copy.last_index {
+            Some((index, _)) => format!("index {index}"),
+            None => "never heard".to_owned(),
+        };
+        lines.push(format_line(at, "copy", &format!("{} {position}, source {}", copy.node, copy.source.name())));
+    }
+    lines
+}
+
 /// Renders everything that is open, blocked or running, and the outage rules that cannot be evaluated; with `show_all`,
 /// every such rule. A new rule that is unknown in some worlds then changes only the scenarios that are about it.
 pub(crate) fn status(status: &ClusterStatus, at: MonotonicTime, show_all: bool, verbose: &VerboseNames) -> Vec<String> {
@@ -237,27 +265,7 @@ pub(crate) fn status(status: &ClusterStatus, at: MonotonicTime, show_all: bool, 
     if !status.journal_available {
         lines.push(format_line(at, "journal", "does not answer"));
     }
-    if let Some(restoration) = &status.restore_plan {
-        let from = restoration
-            .restore_from
-            .as_ref()
-            .map_or_else(|reason| format!("from nobody: {reason}"), |node| format!("from {node}"));
-        let needed = if restoration.missing_voters == 1 {
-            "1 voter more is".to_owned()
-        } else {
-            format!("{} voters more are", restoration.missing_voters)
-        };
-        lines.push(format_line(
-            at,
-            "restore",
-            &format!("{from}; {needed} needed for quorum; mute: {}", restoration.unresponsive.join(", ")),
-        ));
-        for copy in &restoration.copies {
-            let position =
-                copy.last_index.map_or_else(|| "never heard".to_owned(), |(index, _)| format!("index {index}"));
-            lines.push(format_line(at, "copy", &format!("{} {position}, source {}", copy.node, copy.source.name())));
-        }
-    }
+    lines.extend(restore_plan_lines(status, at));
     if lines.is_empty() {
         lines.push(format_line(at, "all", "is well"));
     }

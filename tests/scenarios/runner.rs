@@ -9,6 +9,8 @@ mod commands;
 mod reload;
 #[path = "screen.rs"]
 mod screen;
+#[path = "setup.rs"]
+mod setup;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::LazyLock;
@@ -17,20 +19,19 @@ use std::time::Duration;
 use defib::journal::{NewRecord, records, restore};
 use defib_engine::action::ActionClass;
 use defib_engine::command::CommandReply;
-use defib_engine::diagnosis;
 use defib_engine::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
 use defib_engine::fleet::{FleetEngine, FleetSettings};
-use defib_engine::maintenance::MaintenanceWindow;
 use defib_engine::observation::{
     ClusterId, NodeName, Observation, ProbeKind, ProbePath, ProbeRequirement, ProbeTarget,
 };
 use defib_engine::playbook::Playbook;
 use defib_engine::record::{JournalBatch, JournalRecord, StepId, StepIntent, StepOutcome};
 use defib_engine::saved::SavedState;
-use defib_engine::settings::{ClusterSettings, OperatingMode, VipProvider};
+use defib_engine::settings::{ClusterSettings, OperatingMode};
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
 
+use self::setup::ClusterSetup;
 use super::credentials;
 use super::render;
 use super::world::{ScenarioWorld, WALL_START_MS, parse_duration};
@@ -115,79 +116,11 @@ impl ScenarioRunner {
         let (cluster, rest) = rest.split_once(": ").ok_or("a cluster is `cluster NAME: NODE…; …`")?;
         let mut clauses = rest.split("; ");
         let nodes: Vec<NodeName> = clauses.next().unwrap_or_default().split(' ').map(str::to_owned).collect();
-        let mut cluster_settings = ClusterSettings { nodes: nodes.clone(), ..ClusterSettings::default() };
-        cluster_settings.enabled_probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Vip).collect();
-        let mut etcd_through_talos = false;
-        let mut configured = credentials::CREDENTIALS.to_vec();
-        let mut connect_only = Vec::new();
-        let mut settings = FleetSettings { playbooks: PLAYBOOKS.clone()?, ..FleetSettings::default() };
+        let mut setup = ClusterSetup::new(nodes.clone(), PLAYBOOKS.clone()?);
         for clause in clauses {
-            match clause.split(' ').collect::<Vec<_>>().as_slice() {
-                ["vip"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Vip)),
-                ["vip-provider", "talos"] => cluster_settings.vip_provider = Some(VipProvider::Talos),
-                ["vip-provider", "kube-vip"] => cluster_settings.vip_provider = Some(VipProvider::KubeVip),
-                ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Logs)),
-                ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
-                ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::SafetyNets)),
-                ["in", "vain", name] => {
-                    cluster_settings.disallowed_reasons.push(format!("defib will not run {name} by itself"))
-                }
-                ["hypervisor"] => {
-                    cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor))
-                }
-                ["others", "at", "work"] => {
-                    cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::ClusterApi))
-                }
-                ["etcd", "through", "talos"] => {
-                    etcd_through_talos = true;
-                    cluster_settings.enabled_probes.retain(|kind| {
-                        !matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics)
-                    });
-                }
-                ["canaries", count] => {
-                    let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
-                    settings.network_checks = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
-                }
-                ["observe"] => settings.mode = OperatingMode::Observe,
-                ["ask"] => settings.mode = OperatingMode::Ask,
-                ["act"] => settings.mode = OperatingMode::Act,
-                ["once"] => settings.one_shot = true,
-                ["armed", "everything"] => {
-                    cluster_settings.allowed_playbooks =
-                        settings.playbooks.iter().map(|playbook| playbook.name.clone()).collect()
-                }
-                ["credentials", names @ ..] => {
-                    (etcd_through_talos, configured) =
-                        (!names.contains(&"etcd") && names.contains(&"talos"), credentials::parse_credentials(names)?);
-                    let is_possible = |kind: &ProbeKind| credentials::satisfy(names, kind.spec().requires);
-                    connect_only.extend(
-                        cluster_settings
-                            .enabled_probes
-                            .iter()
-                            .filter(|kind| kind.works_without_credential() && !is_possible(kind)),
-                    );
-                    cluster_settings.enabled_probes.retain(is_possible);
-                }
-                ["armed", names @ ..] => {
-                    cluster_settings.allowed_playbooks = names.iter().map(ToString::to_string).collect()
-                }
-                ["maintenance", day, from, "to", to, scope] => {
-                    cluster_settings.maintenance_windows.push(parse_window(day, from, to, scope)?)
-                }
-                ["threshold", finding, key, value] => {
-                    let rule =
-                        diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
-                    defib::config::set_threshold(&mut cluster_settings.thresholds, rule, key, value)?;
-                }
-                ["without", kinds @ ..] => {
-                    for name in kinds {
-                        let kind = ProbeKind::from_name(name).ok_or_else(|| format!("no probe is called {name}"))?;
-                        cluster_settings.enabled_probes.remove(&kind);
-                    }
-                }
-                _ => return Err(format!("a cluster knows no `{clause}`")),
-            }
+            setup.apply_clause(clause)?;
         }
+        let ClusterSetup { mut settings, cluster_settings, etcd_through_talos, configured, connect_only } = setup;
         let targets = probe_targets(cluster, &cluster_settings, &connect_only, &settings.network_checks);
         settings.clusters.insert(cluster.to_owned(), cluster_settings);
         let now = ClockReading { mono: MonotonicTime(0), wall: UnixMs(WALL_START_MS) };
@@ -547,10 +480,10 @@ impl ScenarioRunner {
 
     /// In mode observe, reports each playbook that would run, once for as long as it would.
     fn report_would_run(&mut self) {
-        let Some(status) = self.fleet.status(&self.cluster).filter(|_| self.settings.mode == OperatingMode::Observe)
-        else {
+        if self.settings.mode != OperatingMode::Observe {
             return;
-        };
+        }
+        let Some(status) = self.fleet.status(&self.cluster) else { return };
         let would = status.decisions.iter().filter(|decision| decision.would_run());
         let would: BTreeSet<_> = would.map(|decision| (decision.playbook.clone(), decision.node.clone())).collect();
         for (playbook, node) in would.difference(&self.would_run) {
@@ -558,33 +491,6 @@ impl ScenarioRunner {
         }
         self.would_run = would;
     }
-}
-
-/// Parses `thu 00:10 to 00:20 disruptive`, in UTC.
-fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<MaintenanceWindow, String> {
-    let minutes = |text: &str| {
-        let (hours, minutes) = text.split_once(':')?;
-        Some(hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?)
-    };
-    let invalid = || format!("`{day} {from} to {to} {scope}` is no maintenance window");
-    let (start_min, end_min) =
-        minutes(from).zip(minutes(to)).filter(|(start_min, end_min)| start_min < end_min).ok_or_else(invalid)?;
-    let mut days = [false; 7];
-    let names = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
-    *names.iter().position(|name| *name == day).and_then(|index| days.get_mut(index)).ok_or_else(invalid)? = true;
-    Ok(MaintenanceWindow {
-        days,
-        start: Duration::from_secs(start_min * 60),
-        length: Duration::from_secs((end_min - start_min) * 60),
-        offset_minutes: 0,
-        offset_transitions: Vec::new(),
-        blocks_from: match scope {
-            "everything" => ActionClass::Service,
-            "disruptive" => ActionClass::Disruptive,
-            _ => return Err(invalid()),
-        },
-        description: format!("{day} {from} to {to} UTC"),
-    })
 }
 
 fn raise_counter(numbers: &mut BTreeMap<ClusterId, u64>, batch: &JournalBatch, number: u64) {

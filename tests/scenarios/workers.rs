@@ -52,7 +52,8 @@ impl SimWorkers {
             ["vm", "killed"] | ["vm", "stopped", "by", _] => {
                 let by = clause.strip_prefix("vm stopped by ").map(|actor| VmStopInitiator::User(actor.to_owned()));
                 let vm = vm.get_or_insert(default_vm);
-                (vm.state, vm.stopped_by) = (VmState::Stopped, by.or(Some(VmStopInitiator::Guest)));
+                vm.state = VmState::Stopped;
+                vm.stopped_by = by.or(Some(VmStopInitiator::Guest));
             }
             ["rebooted"] => machine.get_or_insert(default_machine).booted_ago = Duration::ZERO,
             ["status", "version", now] => {

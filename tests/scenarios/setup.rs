@@ -1,0 +1,141 @@
+//! Parses the clauses of a scenario's first line into settings.
+
+use std::time::Duration;
+
+use defib_engine::action::ActionClass;
+use defib_engine::diagnosis;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::observation::{NodeName, ProbeKind, ProbeRequirement};
+use defib_engine::playbook::Playbook;
+use defib_engine::settings::{ClusterSettings, OperatingMode, VipProvider};
+
+use super::credentials;
+
+/// The settings and credentials with which a scenario starts.
+pub(super) struct ClusterSetup {
+    pub(super) settings: FleetSettings,
+    pub(super) cluster_settings: ClusterSettings,
+    /// There is no credential for etcd itself.
+    pub(super) etcd_through_talos: bool,
+    pub(super) configured: credentials::CredentialSet,
+    /// Probe kinds without a credential, which only check whether a port accepts connections.
+    pub(super) connect_only: Vec<ProbeKind>,
+}
+
+impl ClusterSetup {
+    pub(super) fn new(nodes: Vec<NodeName>, playbooks: Vec<Playbook>) -> ClusterSetup {
+        let enabled_probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Vip).collect();
+        ClusterSetup {
+            settings: FleetSettings { playbooks, ..FleetSettings::default() },
+            cluster_settings: ClusterSettings { nodes, enabled_probes, ..ClusterSettings::default() },
+            etcd_through_talos: false,
+            configured: credentials::CREDENTIALS.to_vec(),
+            connect_only: Vec::new(),
+        }
+    }
+
+    pub(super) fn apply_clause(&mut self, clause: &str) -> Result<(), String> {
+        let settings = &mut self.settings;
+        let cluster_settings = &mut self.cluster_settings;
+        match clause.split(' ').collect::<Vec<_>>().as_slice() {
+            ["vip"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Vip)),
+            ["vip-provider", "talos"] => cluster_settings.vip_provider = Some(VipProvider::Talos),
+            ["vip-provider", "kube-vip"] => cluster_settings.vip_provider = Some(VipProvider::KubeVip),
+            ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Logs)),
+            ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
+            ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::SafetyNets)),
+            ["in", "vain", name] => {
+                cluster_settings.disallowed_reasons.push(format!("defib will not run {name} by itself"))
+            }
+            ["hypervisor"] => {
+                cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor))
+            }
+            ["others", "at", "work"] => {
+                cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::ClusterApi))
+            }
+            ["etcd", "through", "talos"] => {
+                self.etcd_through_talos = true;
+                cluster_settings.enabled_probes.retain(|kind| {
+                    !matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics)
+                });
+            }
+            ["canaries", count] => {
+                let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
+                settings.network_checks = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
+            }
+            ["observe"] => settings.mode = OperatingMode::Observe,
+            ["ask"] => settings.mode = OperatingMode::Ask,
+            ["act"] => settings.mode = OperatingMode::Act,
+            ["once"] => settings.one_shot = true,
+            ["armed", "everything"] => {
+                cluster_settings.allowed_playbooks =
+                    settings.playbooks.iter().map(|playbook| playbook.name.clone()).collect()
+            }
+            ["credentials", names @ ..] => self.set_credentials(names)?,
+            ["armed", names @ ..] => {
+                cluster_settings.allowed_playbooks = names.iter().map(ToString::to_string).collect()
+            }
+            ["maintenance", day, from, "to", to, scope] => {
+                cluster_settings.maintenance_windows.push(parse_window(day, from, to, scope)?)
+            }
+            ["threshold", finding, key, value] => {
+                let rule = diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
+                defib::config::set_threshold(&mut cluster_settings.thresholds, rule, key, value)?;
+            }
+            ["without", kinds @ ..] => {
+                for name in kinds {
+                    let kind = ProbeKind::from_name(name).ok_or_else(|| format!("no probe is called {name}"))?;
+                    cluster_settings.enabled_probes.remove(&kind);
+                }
+            }
+            _ => return Err(format!("a cluster knows no `{clause}`")),
+        }
+        Ok(())
+    }
+
+    /// Keeps only the probes that are possible with these credentials.
+    fn set_credentials(&mut self, names: &[&str]) -> Result<(), String> {
+        self.configured = credentials::parse_credentials(names)?;
+        self.etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos");
+        let is_possible = |kind: &ProbeKind| credentials::satisfy(names, kind.spec().requires);
+        for kind in &self.cluster_settings.enabled_probes {
+            if kind.works_without_credential() && !is_possible(kind) {
+                self.connect_only.push(*kind);
+            }
+        }
+        self.cluster_settings.enabled_probes.retain(is_possible);
+        Ok(())
+    }
+}
+
+/// Parses `thu 00:10 to 00:20 disruptive`, in UTC.
+fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<MaintenanceWindow, String> {
+    let minutes = |text: &str| {
+        let (hours, minutes) = text.split_once(':')?;
+        Some(hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?)
+    };
+    let invalid = || format!("`{day} {from} to {to} {scope}` is no maintenance window");
+    let start_min = minutes(from).ok_or_else(invalid)?;
+    let end_min = minutes(to).ok_or_else(invalid)?;
+    if start_min >= end_min {
+        return Err(invalid());
+    }
+    let mut days = [false; 7];
+    let names = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+    let day_index = names.iter().position(|name| *name == day).ok_or_else(invalid)?;
+    days[day_index] = true;
+    Ok(MaintenanceWindow {
+        days,
+        start: Duration::from_secs(start_min * 60),
+        length: Duration::from_secs((end_min - start_min) * 60),
+        offset_minutes: 0,
+        offset_transitions: Vec::new(),
+        blocks_from: match scope {
+            "everything" => ActionClass::Service,
+            "disruptive" => ActionClass::Disruptive,
+            _ => return Err(invalid()),
+        },
+        description: format!("{day} {from} to {to} UTC"),
+    })
+}
