@@ -199,8 +199,10 @@ fn check_recordings_replay() -> Result<(), Failed> {
                 Ok((from_start, result))
                     if result.action_diff.is_none() && !(from_start && result.row_diff.is_some()) =>
                 {
-                    (files, mid_run) = (files + 1, mid_run + usize::from(!from_start));
-                    (rows, actions) = (rows + result.matching_rows, actions + result.matching_actions.len());
+                    files += 1;
+                    mid_run += usize::from(!from_start);
+                    rows += result.matching_rows;
+                    actions += result.matching_actions.len();
                 }
                 failure => {
                     println!("NOT REPLAYED: SEED={seed} {}: {failure:?}", path.display());

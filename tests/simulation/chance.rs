@@ -182,20 +182,7 @@ impl SimulationScript {
                 _ => add_misleading_faults(&mut rng, nodes, at_s, &mut events),
             };
         }
-        let mut last = None;
-        for _ in 0..rng.between(1, 4) {
-            // Faults tend to hit the same node.
-            let same_node = last.take().filter(|_| rng.one_in(2));
-            let node = same_node.unwrap_or_else(|| format!("cp{}", rng.between(1, nodes)));
-            last = Some(node.clone());
-            let Some(&(kind, _)) = rng.choose(&BASIC_FAULTS) else { continue };
-            let longest_s = if rng.one_in(2) { 20 } else { 400 };
-            let duration_secs = rng.between(1, longest_s);
-            let fault = Fault { kind, node };
-            events.push((at_s, ScriptEvent::Inject(fault.clone())));
-            events.push((at_s + duration_secs, ScriptEvent::Heal(fault)));
-            at_s += rng.between(0, 200);
-        }
+        at_s = add_basic_faults(&mut rng, nodes, at_s, &mut events);
         add_disturbances(&mut rng, at_s, &mut events);
         let hypervisor = add_extra_events(seed, nodes, at_s, &mut events);
         events.sort_by_key(|(at, _)| *at);
@@ -307,6 +294,25 @@ fn add_extra_events(seed: u64, nodes: u64, at_s: u64, events: &mut Vec<(u64, Scr
         add_hypervisor_faults(seed, nodes, events);
     }
     hypervisor
+}
+
+/// Adds a few random faults from `at_s` on, each with its repair. Returns the time for the next event.
+fn add_basic_faults(rng: &mut SplitMix64, nodes: u64, mut at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
+    let mut last = None;
+    for _ in 0..rng.between(1, 4) {
+        // Faults tend to hit the same node.
+        let same_node = last.take().filter(|_| rng.one_in(2));
+        let node = same_node.unwrap_or_else(|| format!("cp{}", rng.between(1, nodes)));
+        last = Some(node.clone());
+        let Some(&(kind, _)) = rng.choose(&BASIC_FAULTS) else { continue };
+        let longest_s = if rng.one_in(2) { 20 } else { 400 };
+        let duration_secs = rng.between(1, longest_s);
+        let fault = Fault { kind, node };
+        events.push((at_s, ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + duration_secs, ScriptEvent::Heal(fault)));
+        at_s += rng.between(0, 200);
+    }
+    at_s
 }
 
 /// Adds disturbances until `at_s`: kills, clock jumps, journal faults and operator commands.

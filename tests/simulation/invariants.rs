@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::beneath::{VmInvariantState, raises_cpu_share};
+use crate::beneath::raises_cpu_share;
+use crate::node_history::NodeHistory;
 use crate::play::TraceEntry;
 use crate::stake::HarmBaseline;
 use defib_engine::action::{Action, ActionClass, RestartableContainer};
@@ -15,7 +16,7 @@ use defib_engine::record::{JournalRecord, RecordedCommand};
 use defib_engine::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
 use defib_model::ClusterModel;
-use defib_model::node::{NodeFaults, ProcessState, SimulatedNode};
+use defib_model::node::{ProcessState, SimulatedNode};
 use defib_model::world::SimulatedStep;
 
 /// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
@@ -32,33 +33,6 @@ const LEASE_DETECTION_LAG: Duration = Duration::from_secs(150);
 
 /// The minimum time for the effect of an unverified step that started before defib was killed.
 const ORPHAN_GRACE: Duration = Duration::from_secs(60);
-
-/// A node's state just before a step, so that the step's immediate effects are not counted against it.
-struct NodeHistory {
-    /// Each `*_since` field is the time since when its condition has been true.
-    ready_since: Option<MonotonicTime>,
-    unready_since: Option<MonotonicTime>,
-    not_serving_since: Option<MonotonicTime>,
-    /// The etcd member serves.
-    serving_since: Option<MonotonicTime>,
-    upgrading_since: Option<MonotonicTime>,
-    healthy_since: Option<MonotonicTime>,
-    kubelet: ProcessState,
-    /// A restart lost its caller and left the kubelet stopped.
-    kubelet_left_stopped: bool,
-    etcd: ProcessState,
-    runtime_hung_at: Option<MonotonicTime>,
-    etcd_dead_at: Option<MonotonicTime>,
-    /// The API server's responses reach defib.
-    reachable_since: Option<MonotonicTime>,
-    /// When the member was last too slow to lead.
-    slow_leader_at: Option<MonotonicTime>,
-    vm: VmInvariantState,
-    /// The kubelet reports that the API server's image cannot be pulled.
-    image_missing_since: Option<MonotonicTime>,
-    /// The node's address leads to another machine.
-    misaddressed_since: Option<MonotonicTime>,
-}
 
 /// Checks the invariants of one defib instance, from its history so far.
 #[derive(Default)]
@@ -138,57 +112,7 @@ impl InvariantChecker {
     /// Records the model's current state for the next check.
     pub(crate) fn observe(&mut self, model: &ClusterModel, now: MonotonicTime) {
         for (name, node) in &model.nodes {
-            let earlier = self.nodes.get(name);
-            let since = |condition: bool, earlier: Option<MonotonicTime>| condition.then(|| earlier.unwrap_or(now));
-            let last = |condition: bool, earlier: Option<MonotonicTime>| if condition { Some(now) } else { earlier };
-            let ready = model.is_ready(name);
-            let works = ready && node.kubelet.is_running() && node.etcd.is_running();
-            let history = NodeHistory {
-                ready_since: since(ready, earlier.and_then(|earlier| earlier.ready_since)),
-                unready_since: since(!ready, earlier.and_then(|earlier| earlier.unready_since)),
-                not_serving_since: since(
-                    !model.etcd.is_serving(name),
-                    earlier.and_then(|earlier| earlier.not_serving_since),
-                ),
-                serving_since: since(model.etcd.is_serving(name), earlier.and_then(|earlier| earlier.serving_since)),
-                // What is off or halted is upgraded by nobody, as far as anything could tell.
-                upgrading_since: since(
-                    node.faults.upgrading && node.is_up(),
-                    earlier.and_then(|earlier| earlier.upgrading_since),
-                ),
-                healthy_since: since(
-                    works && node.faults == NodeFaults::default(),
-                    earlier.and_then(|earlier| earlier.healthy_since),
-                ),
-                kubelet: node.kubelet,
-                kubelet_left_stopped: node.faults.kubelet_left_stopped,
-                etcd: node.etcd,
-                runtime_hung_at: last(node.faults.runtime_hangs, earlier.and_then(|earlier| earlier.runtime_hung_at)),
-                etcd_dead_at: last(
-                    matches!(node.etcd, ProcessState::Exited(_)),
-                    earlier.and_then(|earlier| earlier.etcd_dead_at),
-                ),
-                slow_leader_at: last(
-                    node.faults.lacks_cpu() || node.faults.slow_disk,
-                    earlier.and_then(|earlier| earlier.slow_leader_at),
-                ),
-                reachable_since: since(
-                    !model.blackholed.contains(name),
-                    earlier.and_then(|earlier| earlier.reachable_since),
-                ),
-                vm: VmInvariantState::observe(model, name, earlier.map(|earlier| &earlier.vm), now),
-                image_missing_since: since(
-                    node.faults.image_unavailable
-                        && node.is_up()
-                        && node.kubelet.is_running()
-                        && !node.faults.rejects_credentials,
-                    earlier.and_then(|earlier| earlier.image_missing_since),
-                ),
-                misaddressed_since: since(
-                    model.resolve(name) != name,
-                    earlier.and_then(|earlier| earlier.misaddressed_since),
-                ),
-            };
+            let history = NodeHistory::observe(model, name, node, self.nodes.get(name), now);
             match self.nodes.get_mut(name) {
                 Some(entry) => *entry = history,
                 None => drop(self.nodes.insert(name.clone(), history)),
@@ -257,7 +181,8 @@ impl InvariantChecker {
                             self.open_run = None;
                         }
                         JournalRecord::Command { command: RecordedCommand::Ack { .. }, .. } => {
-                            (self.harm_baseline, self.harmed) = (None, false)
+                            self.harm_baseline = None;
+                            self.harmed = false;
                         }
                         // Takes effect here, even if defib dies before it replies.
                         JournalRecord::Command { command: RecordedCommand::Resume, .. } => self.paused_until = None,
@@ -285,7 +210,8 @@ impl InvariantChecker {
             TraceEntry::Killed => {
                 self.orphan = self.open_run.take().or(self.orphan.take());
                 // The next process does not know what this one had not detected yet.
-                (self.harm_baseline, self.harmed) = (None, false);
+                self.harm_baseline = None;
+                self.harmed = false;
                 self.refused_since = None;
                 Vec::new()
             }
@@ -346,21 +272,7 @@ impl InvariantChecker {
             violations.push(("right-machine", format!("{} reaches another machine than {}", step.id, step.node)));
         }
         violations.extend(node.vm.check_step(step, now));
-        let called_for = settings
-            .playbooks
-            .iter()
-            .find(|candidate| candidate.name == playbook)
-            .map(|candidate| candidate.trigger.finding.name);
-        if must_be_known(node.image_missing_since) && matches!(called_for, Some("apiserver-down" | "kubelet-wedged")) {
-            violations
-                .push(("curable", format!("{} though {} cannot have its API server's image", step.id, step.node)));
-        }
-        if observable
-            && self.refused_since.is_some_and(|since| now.since(since) > LEASE_DETECTION_LAG)
-            && restarts_lease_writer(step, settings)
-        {
-            violations.push(("curable", format!("{} though no kubelet can write", step.id)));
-        }
+        violations.extend(self.check_curable(step, node, settings, &playbook, now));
         if repaired_run.is_some() && !node.kubelet_left_stopped {
             violations.push((
                 "left-stopped",
@@ -373,6 +285,36 @@ impl InvariantChecker {
         violations.extend(self.check_service_and_quorum(step, node, observable, now));
         if !self.passes_limits.contains(&run) {
             violations.extend(self.check_budget(step, settings, &playbook, intended));
+        }
+        violations
+    }
+
+    /// Checks that the step is not aimed at a problem that a restart cannot fix.
+    fn check_curable(
+        &self,
+        step: &SimulatedStep,
+        node: &NodeHistory,
+        settings: &FleetSettings,
+        playbook: &str,
+        now: MonotonicTime,
+    ) -> Vec<InvariantViolation> {
+        let mut violations: Vec<InvariantViolation> = Vec::new();
+        let called_for = settings
+            .playbooks
+            .iter()
+            .find(|candidate| candidate.name == playbook)
+            .map(|candidate| candidate.trigger.finding.name);
+        let image_missing = node.image_missing_since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        if image_missing && matches!(called_for, Some("apiserver-down" | "kubelet-wedged")) {
+            violations
+                .push(("curable", format!("{} though {} cannot have its API server's image", step.id, step.node)));
+        }
+        let (_, _, observable) = self.availability;
+        if observable
+            && self.refused_since.is_some_and(|since| now.since(since) > LEASE_DETECTION_LAG)
+            && restarts_lease_writer(step, settings)
+        {
+            violations.push(("curable", format!("{} though no kubelet can write", step.id)));
         }
         violations
     }

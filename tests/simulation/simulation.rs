@@ -17,6 +17,7 @@ mod cases;
 mod chance;
 mod company;
 mod invariants;
+mod node_history;
 mod play;
 mod roots;
 mod single;

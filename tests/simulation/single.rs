@@ -56,36 +56,37 @@ const BACK_OFF: &str = "back-off";
 
 /// Returns who can repair the fault, and the recovery bound in seconds.
 fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
+    use RepairedBy::{ClusterOrDefib, External};
     match kind {
         // The supervisor restarts the process.
-        FaultKind::KillApiserver | FaultKind::KillEtcd | FaultKind::KillKubelet => (RepairedBy::ClusterOrDefib, 15),
-        FaultKind::Reboot => (RepairedBy::ClusterOrDefib, BOOT_S),
+        FaultKind::KillApiserver | FaultKind::KillEtcd | FaultKind::KillKubelet => (ClusterOrDefib, 15),
+        FaultKind::Reboot => (ClusterOrDefib, BOOT_S),
         // Another holder is elected: kube-vip's after 15 s, Talos's after a minute.
-        FaultKind::KillVipAgent => (RepairedBy::ClusterOrDefib, 120),
+        FaultKind::KillVipAgent => (ClusterOrDefib, 120),
         // restart-apiserver after 30 s, or the kubelet's liveness probe after 80 s.
-        FaultKind::HangApiserver => (RepairedBy::ClusterOrDefib, 90),
+        FaultKind::HangApiserver => (ClusterOrDefib, 90),
         // unwedge-kubelet.
-        FaultKind::WedgeKubelet => (RepairedBy::ClusterOrDefib, WEDGED_S + 30),
+        FaultKind::WedgeKubelet => (ClusterOrDefib, WEDGED_S + 30),
         // unwedge-kubelet does not help, and reboot-wedged follows.
-        FaultKind::LosePods => (RepairedBy::ClusterOrDefib, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
+        FaultKind::LosePods => (ClusterOrDefib, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
         // reboot-runtime after 5 minutes, announced a minute before.
-        FaultKind::HangRuntime => (RepairedBy::ClusterOrDefib, 310 + 60 + BOOT_S + 30),
+        FaultKind::HangRuntime => (ClusterOrDefib, 310 + 60 + BOOT_S + 30),
         // reboot-hung-etcd after 2 minutes, announced a minute before.
-        FaultKind::HangEtcd => (RepairedBy::ClusterOrDefib, 180 + BOOT_S + 60),
+        FaultKind::HangEtcd => (ClusterOrDefib, 180 + BOOT_S + 60),
         // reclaim-space after half a minute.
-        FaultKind::NoSpace => (RepairedBy::ClusterOrDefib, 90),
+        FaultKind::NoSpace => (ClusterOrDefib, 90),
         // start-kubelet after 5 minutes.
-        FaultKind::StopKubelet => (RepairedBy::ClusterOrDefib, 330),
+        FaultKind::StopKubelet => (ClusterOrDefib, 330),
         // revive-vm after 2 minutes, announced a minute before.
-        FaultKind::VmStopped => (RepairedBy::ClusterOrDefib, 180 + BOOT_S + 40),
+        FaultKind::VmStopped => (ClusterOrDefib, 180 + BOOT_S + 40),
         // resume-vm after 5 minutes, announced two before; what was reset boots then.
-        FaultKind::VmPaused | FaultKind::VmPrelaunch => (RepairedBy::ClusterOrDefib, 420 + BOOT_S + 60),
+        FaultKind::VmPaused | FaultKind::VmPrelaunch => (ClusterOrDefib, 420 + BOOT_S + 60),
         // reset-frozen-vm after 3 minutes, announced a minute before.
-        FaultKind::VmFrozen => (RepairedBy::ClusterOrDefib, 240 + BOOT_S + 70),
+        FaultKind::VmFrozen => (ClusterOrDefib, 240 + BOOT_S + 70),
         // prioritise-control-plane after half a minute: the host stays busy, and the machine no longer waits.
-        FaultKind::HostBusy | FaultKind::HostStarves => (RepairedBy::ClusterOrDefib, 45),
+        FaultKind::HostBusy | FaultKind::HostStarves => (ClusterOrDefib, 45),
         // Only operators can power on a host. With two of three machines on it, quorum is lost until then.
-        FaultKind::HostDown => (RepairedBy::External, BOOT_S + BACK_OFF_S + 10),
+        FaultKind::HostDown => (External, BOOT_S + BACK_OFF_S + 10),
         // A restart does not repair these, and other nodes serve, so nothing shortens one API server's back-off.
         // Networks, registries, an overcommitted host without hypervisor access, and an undersized machine need an
         // operator.
@@ -95,22 +96,19 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         | FaultKind::PartitionPeers
         | FaultKind::ClosePeerPort
         | FaultKind::Overcommit
-        | FaultKind::SmallMachine => (RepairedBy::External, BACK_OFF_S + 10),
+        | FaultKind::SmallMachine => (External, BACK_OFF_S + 10),
         // Deliberate operator actions; a failed disk or a QEMU that hangs on storage also needs an operator.
         FaultKind::PowerOff
         | FaultKind::Upgrade
         | FaultKind::VmStoppedByOperator
         | FaultKind::VmShutDown
         | FaultKind::VmDiskFailed
-        | FaultKind::QemuHung => (RepairedBy::External, BOOT_S),
-        // defib cannot repair the network path, nor a machine without hypervisor access. A step that was started for
-        // the apparent fault takes its time.
-        FaultKind::BlackholeApiserver | FaultKind::FreezeMachine | FaultKind::HangMachine => (RepairedBy::External, 60),
+        | FaultKind::QemuHung => (External, BOOT_S),
+        // defib cannot repair the network, or a machine without hypervisor access. A futile step takes time to end.
+        FaultKind::BlackholeApiserver | FaultKind::FreezeMachine | FaultKind::HangMachine => (External, 60),
         // These take nothing down. move-leader exists for a slow leader, but the members elect another themselves.
         // Disks, hosts and machines need an operator.
-        FaultKind::SlowDisk | FaultKind::StarveCpu | FaultKind::LowMemory | FaultKind::ClockSkew => {
-            (RepairedBy::External, 15)
-        }
+        FaultKind::SlowDisk | FaultKind::StarveCpu | FaultKind::LowMemory | FaultKind::ClockSkew => (External, 15),
         // These only impair defib's ability to observe or act.
         FaultKind::HideNode
         | FaultKind::Isolate
@@ -124,7 +122,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         | FaultKind::EtcdExpired
         | FaultKind::ApiserverOverloaded
         | FaultKind::HostWithoutMetrics
-        | FaultKind::HypervisorHung => (RepairedBy::External, 15),
+        | FaultKind::HypervisorHung => (External, 15),
     }
 }
 

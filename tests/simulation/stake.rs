@@ -65,7 +65,8 @@ impl HarmBaseline {
             .count();
         let served = model.nodes.keys().any(|name| model.is_ready(name));
         if now.since(self.at) <= MIN_STEP_EFFECT_DELAY {
-            (self.voters, self.served) = (self.voters.min(voters), self.served && served);
+            self.voters = self.voters.min(voters);
+            self.served = self.served && served;
         }
         let any_stopped = !self.stopped_by_operator.is_empty();
         let operator_broke_quorum =
