@@ -86,20 +86,20 @@ impl<P: EnginePorts> EngineDriver<P> {
     }
 
     fn dispatch(&mut self, output: PollOutput) {
-        let PollOutput { cluster, batch, probes, steps: start, replies, route, status_changed } = output;
+        let PollOutput { cluster, batch, probes, steps, replies, route, status_changed } = output;
         if let Some(batch) = batch {
             self.ports.write_batch(batch);
         }
         for (target, kind) in probes {
             self.ports.request_probe(target, kind);
         }
-        for step in start {
+        for step in steps {
             self.ports.start_step(step);
         }
         if let Some(route) = route {
             self.ports.route(&cluster, route);
         }
-        if let (true, Some(status)) = (status_changed, self.fleet.status(&cluster)) {
+        if status_changed && let Some(status) = self.fleet.status(&cluster) {
             self.ports.publish_status(&cluster, status);
         }
         for (command, reply) in replies {

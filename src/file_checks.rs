@@ -28,7 +28,7 @@ pub struct ConfigFileProblem {
     /// What the file is for: `etcd of prod`.
     purpose: String,
     message: String,
-    /// The cluster that is only observed because of this fault. `None`: it is a warning, or it has another effect.
+    /// The cluster that is only observed because of this problem. `None`: it is a warning, or it has another effect.
     pub observe_only_cluster: Option<String>,
     /// The configuration may be right: a certificate has expired or is not valid yet, a file may be the wrong one, or
     /// a file cannot be written now.
@@ -52,49 +52,48 @@ impl fmt::Display for ConfigFileProblem {
 /// Checks the files of cluster credentials, `metrics-listen`, receivers and hypervisors, and the kubeconfigs from which
 /// users' kubeconfigs are generated.
 pub fn check_config_files(config: &Config) -> Vec<ConfigFileProblem> {
-    let fault =
-        |cluster: &ClusterConfig, purpose: &str, path: &Path, fault: &dyn std::error::Error| ConfigFileProblem {
-            position: find_position(config, path).unwrap_or_else(|| config.file.display().to_string()),
+    let to_problem =
+        |cluster: &ClusterConfig, purpose: &str, path: &Path, error: &dyn std::error::Error| ConfigFileProblem {
+            position: position_or_config_file(config, path),
             purpose: format!("{purpose} of {}", cluster.name),
-            message: format_error_chain(fault),
+            message: format_error_chain(error),
             observe_only_cluster: None,
             is_warning: false,
         };
-    let mut faults: Vec<ConfigFileProblem> = check_metrics_listener(config).into_iter().collect();
-    faults.extend(config.receivers.iter().flat_map(|receiver| check_receiver(config, receiver)));
-    faults.extend(config.receivers.iter().flat_map(|receiver| receiver_warnings(config, receiver)));
-    faults.extend(config.hypervisors.iter().flat_map(|hypervisor| check_hypervisor(config, hypervisor)));
+    let mut problems: Vec<ConfigFileProblem> = check_metrics_listener(config).into_iter().collect();
+    problems.extend(config.receivers.iter().flat_map(|receiver| check_receiver(config, receiver)));
+    problems.extend(config.receivers.iter().flat_map(|receiver| receiver_warnings(config, receiver)));
+    problems.extend(config.hypervisors.iter().flat_map(|hypervisor| check_hypervisor(config, hypervisor)));
     for cluster in &config.clusters {
         for (purpose, path, error) in check_credentials(cluster) {
             let is_warning = is_validity_error(&error);
-            let observe_only_cluster = (!is_warning).then(|| cluster.name.clone());
-            let problem = fault(cluster, purpose, &error_file(&error).unwrap_or(path), &error);
-            faults.push(ConfigFileProblem { is_warning, observe_only_cluster, ..problem });
+            let observe_only_cluster = if is_warning { None } else { Some(cluster.name.clone()) };
+            let problem = to_problem(cluster, purpose, &error_file(&error).unwrap_or(path), &error);
+            problems.push(ConfigFileProblem { is_warning, observe_only_cluster, ..problem });
         }
         // An unresponsive Cluster API blocks nothing, so defib continues as it would without it.
         if let Some(user) = cluster.cluster_api.as_ref().map(|cluster_api| &cluster_api.management) {
             for error in ConfigFileCredential::with_server(user).errors() {
-                let problem = fault(cluster, "cluster-api", &user.kubeconfig, &error);
-                faults.push(ConfigFileProblem { is_warning: is_validity_error(&error), ..problem });
+                let problem = to_problem(cluster, "cluster-api", &user.kubeconfig, &error);
+                problems.push(ConfigFileProblem { is_warning: is_validity_error(&error), ..problem });
             }
         }
-        if let Some(
-            error @ (FallbackKubeconfigError::ForeignFile(file) | FallbackKubeconfigError::Write { file, .. }),
-        ) = &kubeconfig::check_destination(cluster)
+        if let Some(error) = &kubeconfig::check_destination(cluster)
+            && let FallbackKubeconfigError::ForeignFile(file) | FallbackKubeconfigError::Write { file, .. } = error
         {
             // The service creates its directory when it starts.
-            faults.push(ConfigFileProblem { is_warning: true, ..fault(cluster, "lifeline", file, error) });
+            problems.push(ConfigFileProblem { is_warning: true, ..to_problem(cluster, "lifeline", file, error) });
         }
         if let Some(error) = kubeconfig::check_source(cluster) {
-            let from = cluster.api_fallback.as_ref().and_then(|lifeline| lifeline.kubeconfig.as_ref()?.source.clone());
+            let from = cluster.api_fallback.as_ref().and_then(|fallback| fallback.kubeconfig.as_ref()?.source.clone());
             let is_warning = matches!(error, FallbackKubeconfigError::PossiblyWrongCluster(_));
-            faults.push(ConfigFileProblem {
+            problems.push(ConfigFileProblem {
                 is_warning,
-                ..fault(cluster, "lifeline", &from.unwrap_or_default(), &error)
+                ..to_problem(cluster, "lifeline", &from.unwrap_or_default(), &error)
             });
         }
     }
-    faults
+    problems
 }
 
 /// Returns whether the certificate has expired or is not valid yet.
@@ -109,7 +108,7 @@ fn check_metrics_listener(config: &Config) -> Option<ConfigFileProblem> {
         error,
         MetricsAuthError::Tls(TlsCredentialError::Expired { .. } | TlsCredentialError::NotYetValid { .. })
     );
-    let text = format_error_chain(&error);
+    let message = format_error_chain(&error);
     let path = match error {
         MetricsAuthError::Tls(error) => error_file(&CredentialError::Tls(error)),
         MetricsAuthError::Token(_) => listen.token_file.clone(),
@@ -119,7 +118,7 @@ fn check_metrics_listener(config: &Config) -> Option<ConfigFileProblem> {
     Some(ConfigFileProblem {
         position,
         purpose: "metrics-listen serves nobody".to_owned(),
-        message: text,
+        message,
         observe_only_cluster: None,
         is_warning,
     })
@@ -171,8 +170,8 @@ pub(crate) fn receiver_warnings(config: &Config, receiver: &ReceiverConfig) -> V
     };
     let files: [(Option<&PathBuf>, &FileCheck<'_>); 2] =
         [(receiver.secret_file.as_ref(), &signing_secret), (receiver.url_file.as_ref(), &proxy)];
-    let faults = files.into_iter().filter_map(|(path, check)| check_receiver_file(config, receiver, path?, check));
-    faults.map(|fault| ConfigFileProblem { is_warning: true, ..fault }).collect()
+    let problems = files.into_iter().filter_map(|(path, check)| check_receiver_file(config, receiver, path?, check));
+    problems.map(|problem| ConfigFileProblem { is_warning: true, ..problem }).collect()
 }
 
 fn check_receiver_file(
@@ -185,12 +184,12 @@ fn check_receiver_file(
     if path.starts_with(CREDENTIALS_DIR_VAR) {
         return None;
     }
-    let text = check(path).err()?;
-    let position = find_position(config, path).unwrap_or_else(|| config.file.display().to_string());
+    let message = check(path).err()?;
+    let position = position_or_config_file(config, path);
     Some(ConfigFileProblem {
         position,
         purpose: format!("notify {}", receiver.name),
-        message: text,
+        message,
         observe_only_cluster: None,
         is_warning: false,
     })
@@ -201,20 +200,20 @@ type FileCheck<'a> = dyn Fn(&Path) -> Result<(), String> + 'a;
 
 /// Checks a hypervisor's files. defib still watches and repairs its clusters without the hypervisor.
 fn check_hypervisor(config: &Config, HypervisorConfig { name, proxmox }: &HypervisorConfig) -> Vec<ConfigFileProblem> {
-    let fault = |path: &Path, text: String| ConfigFileProblem {
-        position: find_position(config, path).unwrap_or_else(|| config.file.display().to_string()),
+    let to_problem = |path: &Path, message: String| ConfigFileProblem {
+        position: position_or_config_file(config, path),
         purpose: format!("hypervisor {name}"),
-        message: text,
+        message,
         observe_only_cluster: None,
         is_warning: false,
     };
-    let ca = match &proxmox.trust {
-        ProxmoxTrust::Ca(file) => {
-            proxmox::tls_config_for(&proxmox.trust).err().map(|error| fault(file, format_error_chain(&error)))
-        }
-        ProxmoxTrust::Fingerprints(_) => None,
-    };
-    let secret = |token: &ProxmoxTokenConfig| {
+    let mut problems = Vec::new();
+    if let ProxmoxTrust::Ca(file) = &proxmox.trust
+        && let Err(error) = proxmox::tls_config_for(&proxmox.trust)
+    {
+        problems.push(to_problem(file, format_error_chain(&error)));
+    }
+    let check_token = |token: &ProxmoxTokenConfig| {
         let ProxmoxTokenConfig { id, secret_file } = token;
         let text = match proxmox::authorization_header(token) {
             Err(error) => format_error_chain(&error),
@@ -223,19 +222,21 @@ fn check_hypervisor(config: &Config, HypervisorConfig { name, proxmox }: &Hyperv
             }
             Ok(_) => return None,
         };
-        Some(fault(secret_file, text))
+        Some(to_problem(secret_file, text))
     };
     // Only the service itself can read systemd's credentials.
     let tokens = std::iter::once(&proxmox.read_token).chain(&proxmox.write_token);
     let tokens = tokens.filter(|token| !token.secret_file.starts_with(CREDENTIALS_DIR_VAR));
-    ca.into_iter().chain(tokens.filter_map(secret)).collect()
+    problems.extend(tokens.filter_map(check_token));
+    problems
 }
 
 /// Checks a cluster's credentials. Returns each error with the credential's purpose and its configured file.
 fn check_credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, CredentialError)> {
     let pem = |credential: &config::PemFilePaths| {
-        let faults = PemCredentialLoader::new(credential).validate().into_iter().map(CredentialError::Tls).collect();
-        (credential.certificate.clone(), faults)
+        let errors: Vec<CredentialError> =
+            PemCredentialLoader::new(credential).validate().into_iter().map(CredentialError::Tls).collect();
+        (credential.certificate.clone(), errors)
     };
     let kubernetes = cluster.kubernetes.as_ref().map(|access| match access {
         KubernetesCredential::Pem(credential) => pem(credential),
@@ -246,11 +247,14 @@ fn check_credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, Cre
     let talos =
         cluster.talos.as_ref().map(|talos| (talos.talosconfig.clone(), ConfigFileCredential::new(talos).errors()));
     let sources = [("kubernetes", kubernetes), ("etcd", cluster.etcd.as_ref().map(pem)), ("talos", talos)];
-    let expand = |(purpose, source): (&'static str, Option<(PathBuf, Vec<CredentialError>)>)| {
-        let (path, faults) = source.unwrap_or_default();
-        faults.into_iter().map(move |fault| (purpose, path.clone(), fault))
-    };
-    sources.into_iter().flat_map(expand).collect()
+    let mut all_errors = Vec::new();
+    for (purpose, source) in sources {
+        let Some((path, errors)) = source else { continue };
+        for error in errors {
+            all_errors.push((purpose, path.clone(), error));
+        }
+    }
+    all_errors
 }
 
 /// Returns the file that caused the error. `None` means the file that the configuration names.
@@ -280,15 +284,23 @@ fn error_file(error: &CredentialError) -> Option<PathBuf> {
 fn find_position(config: &Config, file: &Path) -> Option<String> {
     let dir = config.file.parent().unwrap_or(Path::new(""));
     let written = file.strip_prefix(dir).unwrap_or(file).to_str()?;
-    let found = config.text.lines().enumerate().find_map(|(index, line)| {
-        let code = line.split(" #").next().unwrap_or_default();
-        let offset = code.match_indices(written).find(|(offset, _)| {
-            let is_boundary = |letter: Option<char>| letter.is_none_or(|letter| " \t\"',{}[]:".contains(letter));
-            is_boundary(code[..*offset].chars().next_back())
-                && is_boundary(code[offset + written.len()..].chars().next())
-        })?;
-        Some((index + 1, code[..offset.0].chars().count() + 1, line.to_owned()))
-    });
-    let (line, column, _) = found?;
-    Some(format!("{}:{line}:{column}", config.file.display()))
+    let is_boundary = |letter: Option<char>| letter.is_none_or(|letter| " \t\"',{}[]:".contains(letter));
+    for (index, text) in config.text.lines().enumerate() {
+        let code = text.split(" #").next().unwrap_or_default();
+        for (offset, _) in code.match_indices(written) {
+            let before = &code[..offset];
+            let after = &code[offset + written.len()..];
+            if is_boundary(before.chars().next_back()) && is_boundary(after.chars().next()) {
+                let line = index + 1;
+                let column = before.chars().count() + 1;
+                return Some(format!("{}:{line}:{column}", config.file.display()));
+            }
+        }
+    }
+    None
+}
+
+/// Like [`find_position`], but falls back to the configuration's path.
+fn position_or_config_file(config: &Config, file: &Path) -> String {
+    find_position(config, file).unwrap_or_else(|| config.file.display().to_string())
 }

@@ -98,7 +98,8 @@ proptest! {
             let status = EtcdStatus { cluster_id: 1, term, ..EtcdStatus::default() };
             // Any member may report the term.
             let reporter = node_target(NODES[index % NODES.len()]);
-            observe(&mut windows, index as u64 * STEP_MS, reporter, ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status));
+            let data = ProbeData::EtcdStatus(status);
+            observe(&mut windows, index as u64 * STEP_MS, reporter, ProbeKind::EtcdStatus, data);
         }
         // The sample before the window is where the increase begins.
         let initial_term = terms.get(from.min(terms.len()) - 1).copied().unwrap_or(term);

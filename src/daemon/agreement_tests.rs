@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_engine::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::record::JournalBatch;
@@ -61,13 +62,8 @@ fn test_cluster() -> WatchedCluster {
     WatchedCluster { name: CLUSTER.to_owned(), nodes, addresses, vip, talos: true, ..WatchedCluster::default() }
 }
 
-/// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
-/// on the time, the engine's status and the number of rows.
-fn simulate(
-    story: &Scenario,
-    mode: OperatingMode,
-    playbooks: &[Playbook],
-) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
+/// Returns the engine's settings for a story, with every playbook allowed that defib may run by itself.
+fn story_settings(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> FleetSettings {
     let mut settings = world::model_settings(3, mode, playbooks.to_vec());
     let is_allowed =
         |candidate: &&Playbook| !candidate.is_manual_only() && playbook::superseded_by(playbooks, candidate).is_none();
@@ -76,7 +72,18 @@ fn simulate(
     if story.on_hypervisor.is_some() {
         world::enable_hypervisor_probes(&mut settings);
     }
-    let settled = HubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..HubSettings::default() };
+    settings
+}
+
+/// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
+/// on the time, the engine's status and the number of rows.
+fn simulate(
+    story: &Scenario,
+    mode: OperatingMode,
+    playbooks: &[Playbook],
+) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
+    let settings = story_settings(story, mode, playbooks);
+    let hub_settings = HubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..HubSettings::default() };
     let clock_at = |mono: MonotonicTime| ClockReading { mono, wall: START_TIME.after(mono.since(MonotonicTime(0))) };
     let first_fault = MonotonicTime(0) + QUIET_PERIOD;
     let mut next_second = MonotonicTime(10_000);
@@ -104,7 +111,9 @@ fn simulate(
         }
         let mut events = world.advance(now.mono, true);
         let health = ObserverHealth { timer_lag: Duration::ZERO, pause_file: None };
-        events.extend((now.mono == next_second).then_some(EngineEvent::ObserverHealth(health)));
+        if now.mono == next_second {
+            events.push(EngineEvent::ObserverHealth(health));
+        }
         wake = driver.run_turn(events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
         let CapturingPorts { batches, probes, steps, states } = &mut driver.ports;
         for batch in batches.drain(..) {
@@ -112,14 +121,17 @@ fn simulate(
             let stored_event = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
             world.emit(Duration::from_millis(2), stored_event);
         }
-        rows.extend(states.take_due_records(&settled, now));
+        rows.extend(states.take_due_records(&hub_settings, now));
         probes.drain(..).for_each(|(target, kind)| world.request_probe(&target, kind));
         steps.drain(..).for_each(|step| drop(world.start_step(&step)));
         if now.mono < next_second {
             continue;
         }
         next_second = next_second + SECOND;
-        let Some(status) = driver.status(&CLUSTER.to_owned()).filter(|_| now.mono >= first_fault) else { continue };
+        if now.mono < first_fault {
+            continue;
+        }
+        let Some(status) = driver.status(&CLUSTER.to_owned()) else { continue };
         seconds.push((now, status.clone(), rows.len()));
         let after = now.mono.since(first_fault + story.duration()).as_secs();
         served_for = if after > 0 && world.model.accepts_writes() { served_for + 1 } else { 0 };
@@ -213,7 +225,10 @@ fn assert_report_agrees(
     let level = HealthLevel::from_status(status);
     let root = status.root_cause().map(FindingKeyJson::from);
     assert!(report.worst_level >= level || report.ended_ms.is_some(), "{context}: {level} is not in {report:#?}");
-    let has_report_root = |row: &RecordRow| matches!(&row.body, RecordBody::State(state) if state.root.as_ref().map(FindingKeyJson::from) == report.root);
+    let has_report_root = |row: &RecordRow| {
+        let RecordBody::State(state) = &row.body else { return false };
+        state.root.as_ref().map(FindingKeyJson::from) == report.root
+    };
     let past_its_worst = level < report.worst_level && rows.iter().any(has_report_root);
     assert!(report.root == root || past_its_worst, "{context}: status has {root:?}, report {:?}", report.root);
 }
@@ -245,7 +260,8 @@ fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Play
         if reported.replace(cause.clone()) != Some(cause) {
             assert_report_agrees(&rows[..row_count], &status, (mode, now), &context);
         }
-        (status.decisions, status.run) = (Vec::new(), None);
+        status.decisions = Vec::new();
+        status.run = None;
         let headline = api::build_headline(cluster_info, Some(&status));
         let root = status.root_cause().map(FindingKeyJson::from);
         assert_eq!(

@@ -52,7 +52,7 @@ pub(super) struct AssembledDaemon<O> {
 }
 
 impl<O: ClusterBackend> AssembledDaemon<O> {
-    /// `outside` creates the cluster backend.
+    /// `make_backend` creates the cluster backend.
     ///
     /// # Errors
     /// Fails if a component cannot start, before any cluster is probed. A rehearsal continues if its socket or listener
@@ -72,11 +72,11 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
             print_tx,
             start_record,
         } = parts;
-        let model = hub_settings.simulated;
+        let simulated = hub_settings.simulated;
         let (hub, commands) = StatusHub::new(clock, hub_settings);
         let hub = Arc::new(hub);
         let servers = match start_servers(&hub, journal_dir, listening, journal.is_ok()) {
-            Err(error) if model => {
+            Err(error) if simulated => {
                 tracing::warn!(error = format_error_chain(&error), "nobody can ask this rehearsal anything");
                 ServerThreads::default()
             }
@@ -85,10 +85,11 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
         let backend = make_backend(&hub)?;
         let started_at = clock.now();
         let saved = &constraints.state_at(started_at).clone();
-        let recorder = journal
-            .is_ok()
-            .then(|| FlightRecorder::beside_journal(journal_dir, settings, saved, started_at, model))
-            .flatten();
+        let recorder = if journal.is_ok() {
+            FlightRecorder::beside_journal(journal_dir, settings, saved, started_at, simulated)
+        } else {
+            None
+        };
         let (ack_tx, journal_acks) = mpsc::channel(JOURNAL_ACK_CAPACITY);
         let ports = DaemonPorts::new((journal, ack_tx), backend, (Arc::clone(&hub), print_tx), recorder, constraints);
         ports.log_lifecycle(RecordBody::Start(start_record), clock);

@@ -27,13 +27,13 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Spawns one task into `tasks` for each cluster with a snapshot schedule. `snapshot_lock` is locked during a snapshot
 /// of any cluster.
 pub(super) fn spawn_schedules<'a>(
-    snapshot_folders: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
+    snapshot_dirs: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
     clients: &Arc<FleetClients>,
     (hub, snapshot_lock): &(Arc<StatusHub>, Arc<Mutex<()>>),
     clock: Clock,
     tasks: &mut JoinSet<()>,
 ) {
-    for snapshots in snapshot_folders {
+    for snapshots in snapshot_dirs {
         tasks.spawn(run_schedule(
             Arc::clone(snapshots),
             Arc::clone(clients),
@@ -60,8 +60,8 @@ async fn run_schedule(
             continue;
         }
         let dir = Arc::clone(&snapshots);
-        let result = match run_blocking(move || dir.read_facts().map_err(|error| dir_error_message(&dir, &error))).await
-        {
+        let listing = run_blocking(move || dir.read_facts().map_err(|error| dir_error_message(&dir, &error))).await;
+        let result = match listing {
             Ok(existing) if !is_due(&existing, clock.now().wall) => continue,
             Ok(_) => {
                 let _guard = snapshot_lock.lock().await;

@@ -89,7 +89,11 @@ impl ConstraintStore {
 
     /// Returns the watched machines if any has reported a host name or UUID since they were last journaled.
     pub(super) fn take_dirty(&mut self) -> Option<(i64, Vec<KnownMachine>)> {
-        std::mem::take(&mut self.dirty).then(|| self.watched_machines(self.turn_start))
+        if !self.dirty {
+            return None;
+        }
+        self.dirty = false;
+        Some(self.watched_machines(self.turn_start))
     }
 
     fn watched_machines(&self, now: ClockReading) -> (i64, Vec<KnownMachine>) {
@@ -125,9 +129,8 @@ impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
         self.apply_settings(settings, (moved, &changed), now);
         if successors.has_renames() {
             // The threads for messages and logs follow the new names.
-            self.ports
-                .hub
-                .publish_record(&records::process_record(RecordBody::Successors(successors.clone()), now.wall));
+            let record = records::process_record(RecordBody::Successors(successors.clone()), now.wall);
+            self.ports.hub.publish_record(&record);
         }
         successors
     }

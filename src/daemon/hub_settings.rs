@@ -22,7 +22,7 @@ pub(super) fn hub_settings(config: &Config, settings: &FleetSettings, without_jo
 
 /// Like [`hub_settings`], without the clusters.
 pub(super) fn global_hub_settings(settings: &FleetSettings) -> HubSettings {
-    let harmless = settings
+    let read_only = settings
         .playbooks
         .iter()
         .filter(|playbook| playbook.proof == PlaybookProof::Harmless)
@@ -31,7 +31,7 @@ pub(super) fn global_hub_settings(settings: &FleetSettings) -> HubSettings {
     HubSettings {
         mode: settings.mode,
         has_network_checks,
-        read_only_playbooks: harmless.collect(),
+        read_only_playbooks: read_only.collect(),
         ..HubSettings::default()
     }
 }
@@ -51,6 +51,9 @@ pub(super) fn start_record(settings: &FleetSettings) -> StartBody {
 
 /// `prod (3 nodes, vip 192.0.2.100:6443)`.
 pub(super) fn describe_cluster(cluster: &ClusterConfig) -> String {
-    let vip = cluster.vip.as_ref().map_or_else(|| "no vip".to_owned(), |vip| format!("vip {vip}"));
+    let vip = match &cluster.vip {
+        Some(vip) => format!("vip {vip}"),
+        None => "no vip".to_owned(),
+    };
     format!("{} ({} nodes, {vip})", cluster.name, cluster.nodes.len())
 }

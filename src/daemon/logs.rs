@@ -44,7 +44,9 @@ pub(super) fn spawn_log_thread(
             let Some(renames) = renames else { return };
             // Senders connect again by themselves.
             let _ = receiver_task.await;
-            renames.iter().for_each(|successors| move_log_dirs(&log_dir, successors));
+            for successors in &renames {
+                move_log_dirs(&log_dir, successors);
+            }
             update_senders(&senders, &Arc::clone(&loaded.borrow()).config, &hub);
         }
     };
@@ -82,10 +84,11 @@ async fn archive_until_rename(
         // The first copy reads ten minutes of logs per node, which must not block the UDP receiver.
         let task = tokio::task::spawn_blocking(move || (archiver.archive(&open, now_ms), archiver));
         let (result, returned) = task.await.ok()?;
-        if let (Err(error), false) = (&result, failed) {
+        if !failed && let Err(error) = &result {
             tracing::error!(%error, "the log lines of an incident cannot be kept");
         }
-        (archiver, failed) = (returned, result.is_err());
+        archiver = returned;
+        failed = result.is_err();
     }
 }
 
@@ -99,7 +102,10 @@ fn update_senders(senders: &SenderRegistry, config: &Config, hub: &StatusHub) {
     };
     senders.set_discovered(config.clusters.iter().flat_map(workers));
     let holder = |cluster: &ClusterConfig| {
-        Some((cluster.name.clone(), hub.latest(&cluster.name).1?.vip_holder.clone()?, cluster.vip.as_ref()?.ip()?))
+        let status = hub.latest(&cluster.name).1?;
+        let node = status.vip_holder.clone()?;
+        let vip = cluster.vip.as_ref()?.ip()?;
+        Some((cluster.name.clone(), node, vip))
     };
     senders.set_vip_holders(config.clusters.iter().filter_map(holder));
 }
@@ -110,6 +116,6 @@ fn open_incidents(cluster: &ClusterConfig, hub: &StatusHub) -> Vec<ArchivedIncid
         id: id.clone(),
         control_plane_nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
     };
-    let status = hub.latest(&cluster.name).1;
-    status.iter().flat_map(|status| &status.incidents).map(|open| incident(&open.id)).collect()
+    let Some(status) = hub.latest(&cluster.name).1 else { return Vec::new() };
+    status.incidents.iter().map(|open| incident(&open.id)).collect()
 }

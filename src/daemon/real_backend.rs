@@ -73,9 +73,15 @@ impl RealBackend {
             // Timer lag is measured on the thread that waits for the clusters' responses.
             tokio::spawn(self_monitor::report_observer_health(config.journal_dir.clone(), clock, events.clone()));
         }
-        let (clusters, hypervisors) = Default::default();
         let snapshots = snapshots.map(|hub| (hub, Arc::default()));
-        let probes = ProbeSupervisor { clusters, network_checks: None, hypervisors, events, clock, snapshots };
+        let probes = ProbeSupervisor {
+            clusters: BTreeMap::new(),
+            network_checks: None,
+            hypervisors: BTreeMap::new(),
+            events,
+            clock,
+            snapshots,
+        };
         let mut backend = RealBackend { probes, executor, api_fallbacks, cluster_thread };
         backend.reconfigure(config);
         Ok(backend)
@@ -99,7 +105,9 @@ impl ProbeSupervisor {
         let is_unchanged =
             |old: &ClusterConfig| config.clusters.iter().any(|new| new.name == old.name && new.has_same_probes(old));
         for (name, _) in self.clusters.extract_if(.., |_, (old, _)| !is_unchanged(old)) {
-            self.hypervisors.values().for_each(|driver| driver.forget_cluster(&name));
+            for driver in self.hypervisors.values() {
+                driver.forget_cluster(&name);
+            }
         }
         self.network_checks.take_if(|(addresses, _)| *addresses != config.network_checks);
         // A cluster's configuration includes its hypervisor, so a changed hypervisor has no cluster left.
@@ -110,10 +118,8 @@ impl ProbeSupervisor {
     fn start_missing(&mut self, config: &Config) {
         let mut probe_offset = 0;
         if self.network_checks.is_none() {
-            self.network_checks = Some((
-                config.network_checks.clone(),
-                self.spawn_probes(&[], &config.network_checks, &mut probe_offset),
-            ));
+            let tasks = self.spawn_probes(&[], &config.network_checks, &mut probe_offset);
+            self.network_checks = Some((config.network_checks.clone(), tasks));
         }
         for cluster in &config.clusters {
             if !self.clusters.contains_key(&cluster.name) {

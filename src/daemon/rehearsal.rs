@@ -13,7 +13,7 @@ mod progress;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use defib_engine::action::ActionClass;
@@ -26,18 +26,19 @@ use defib_engine::route::ApiRoute;
 use defib_engine::saved::SavedState;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{MonotonicTime, UnixMs};
-use tokio::task::JoinHandle;
+use tokio::sync::mpsc;
 
 use self::progress::RehearsalProgress;
 use super::assembly::{AssembledDaemon, DaemonParts};
 use super::constraints::ConstraintStore;
-use super::ports::PRINT_QUEUE_CAPACITY;
-use super::shutdown::{ShutdownOutcomes, close_journal, listen_for_signals, next_signal};
+use super::ports::{DaemonPorts, PRINT_QUEUE_CAPACITY};
+use super::shutdown::{ShutdownOutcomes, SignalReceiver, close_journal, listen_for_signals, next_signal};
 use super::{ClusterBackend, DaemonError, run_turn, self_monitor};
 use crate::api::{self, ClusterHeadline, WatchedCluster};
-use crate::clock::Clock;
+use crate::clock::{Clock, SimulatedClockHandle};
 use crate::config::ReceiverConfig;
-use crate::hub::HubSettings;
+use crate::driver::EngineDriver;
+use crate::hub::{HubSettings, QueuedCommand};
 use crate::journal::body::StartBody;
 use crate::journal::{Journal, NewRecord, machines};
 use crate::web::{self, WebListener};
@@ -61,7 +62,7 @@ const PAUSE_FILE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct RehearsalConfig {
     /// The faults and repairs, and their times.
     pub story: Scenario,
-    /// The program's settings: those of `simulation::world::settings`.
+    /// The program's settings: those of `defib_model::world::model_settings`.
     pub settings: FleetSettings,
     /// The journal's directory. It must not contain a journal yet.
     pub journal: PathBuf,
@@ -128,7 +129,7 @@ pub struct RehearsalResult {
 /// The time of a record, from the first cue; `None` before it.
 pub fn since_first_cue(at: UnixMs) -> Option<Duration> {
     let first = START_TIME.after(QUIET_PERIOD);
-    (at >= first).then(|| at.since(first))
+    if at >= first { Some(at.since(first)) } else { None }
 }
 
 /// Plays the story to its end, and continues after it if `keep` is set.
@@ -144,15 +145,10 @@ pub async fn run_rehearsal(
     clock_control.set(DAEMON_START);
     let journal = Journal::open_simulated(&rehearsal.journal, clock.now().wall)?.journal;
     let RehearsalConfig { story, settings, seed, .. } = &rehearsal;
-    let mut listening = None;
-    if let Some(address) = rehearsal.listen {
-        let recorder = metrics::install_recorder()?;
-        metrics::mark_simulated();
-        let listener = web::bind(address).await.map_err(|source| DaemonError::Listen { address, source })?;
-        let address = listener.local_addr().map_err(|source| DaemonError::Listen { address, source })?;
-        on_event(clock.now().wall, RehearsalEvent::Listening(address));
-        listening = Some(WebListener::new(listener, recorder, &[]).map_err(DaemonError::Token)?);
-    }
+    let listening = match rehearsal.listen {
+        Some(address) => Some(bind_dashboard(address, clock, &mut on_event).await?),
+        None => None,
+    };
     let journal = Arc::new(journal);
     let weak_journal = Arc::downgrade(&journal);
     let (print_tx, print_rx) = sync_channel(PRINT_QUEUE_CAPACITY);
@@ -167,113 +163,194 @@ pub async fn run_rehearsal(
         print_tx,
         start_record: start_record(&rehearsal),
     };
-    let program = AssembledDaemon::new(parts, |_| Ok(SimulatedBackend::default()))?;
-    let AssembledDaemon { hub, mut commands, mut journal_acks, mut driver, _servers: _served, .. } = program;
-    let receivers = rehearsal.notify.clone();
-    let journal_dir = rehearsal.journal.clone();
-    let receivers = (!receivers.is_empty()).then(|| tokio::sync::watch::channel(receivers).1);
-    let notifier = receivers.map(|receivers| tokio::spawn(notify::run(receivers, hub, weak_journal, journal_dir)));
-    let mut world = SimulatedWorld::new(settings, story.build_model(*seed), *seed);
-    let mut progress = RehearsalProgress::new(&rehearsal);
-    let mut wake = Some(DAEMON_START);
-    let mut acks_received = 0;
-    let mut pending = Vec::new();
-    let mut pause_file_at = DAEMON_START;
-    let signal = loop {
-        let next = [world.next_event_at(), wake, progress.next_cue()].into_iter().flatten().min();
-        let next = next.unwrap_or(clock.tick() + PAUSE_FILE_INTERVAL).max(clock.tick());
-        tokio::select! {
-            biased;
-            signal = next_signal(&mut signals) => break Some(signal),
-            Some(command) = commands.recv() => {
-                pending.push(driver.ports.accept_command(command));
-                clock_control.set(progress.arrival_time(clock.tick(), next));
-            }
-            () = progress.wait_for(next) => clock_control.set(next),
-        }
-        let now = clock.now();
-        for cue in progress.apply_due_cues(&mut world.model, now.mono) {
-            on_event(now.wall, RehearsalEvent::Cue(&cue));
-        }
-        for change in progress.advance_model(&mut world.model, now.mono) {
-            on_event(now.wall, RehearsalEvent::ModelChange(&change));
-        }
-        let mut events = world.advance(now.mono, true);
-        events.append(&mut pending);
-        if now.mono >= pause_file_at {
-            pause_file_at = now.mono + PAUSE_FILE_INTERVAL;
-            let pause_file = self_monitor::read_pause_file(&rehearsal.journal);
-            events.push(EngineEvent::ObserverHealth(ObserverHealth { timer_lag: Duration::ZERO, pause_file }));
-        }
-        if rehearsal.listen.is_some() {
-            events.iter().for_each(metrics::record_event);
-        }
-        wake = run_turn(&mut driver, events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
-        if let Some(run) =
-            driver.status(&CLUSTER.to_owned()).and_then(|status| progress.observe_status(status, now.mono))
-        {
-            on_event(now.wall, RehearsalEvent::Proposed(&run));
-        }
-        while acks_received < driver.ports.batches_sent
-            && let Some(ack) = journal_acks.recv().await
-        {
-            acks_received += 1;
-            world.emit(JOURNAL_LATENCY, ack);
-        }
-        let SimulatedBackend { probe_requests, steps } = std::mem::take(&mut driver.ports.backend);
-        for (target, kind) in probe_requests {
-            world.request_probe(&target, kind);
-        }
-        for record in print_rx.try_iter() {
-            on_event(now.wall, RehearsalEvent::Record(&record));
-            progress.push_record(record);
-        }
-        for step in steps {
-            let executed = world.start_step(&step);
-            if executed.action.class() > ActionClass::Harmless {
-                on_event(
-                    now.wall,
-                    RehearsalEvent::Action(&format!(
-                        "DO    {} on {}, by {}",
-                        executed.action, executed.node, executed.id
-                    )),
-                );
-            }
-        }
-        let status = driver.status(&CLUSTER.to_owned());
-        let run_active = status.is_some_and(|status| status.run.is_some());
-        let is_healthy = status.is_none_or(|status| !status.has_failure());
-        if let Some(end) = progress.check_end(now.mono, run_active, is_healthy) {
-            let mut result = progress.to_result(end, now.mono);
-            if let (Some(watched), Some(status)) = (hub_settings(settings).clusters.first(), status) {
-                let cluster_info = watched.text_context(settings.mode);
-                result.headline = Some(api::build_headline(cluster_info, Some(status)));
-                // Use the recorded metrics: a VM may have used much CPU time then, and little now.
-                let metrics = machines::node_metrics(result.records.iter().map(|record| &record.body));
-                let past_status = ClusterStatus { node_metrics: metrics, ..ClusterStatus::default() };
-                result.prevention =
-                    prevention_step(story, &watched.nodes, |key| api::finding_steps(cluster_info, &past_status, key));
-            }
-            on_event(now.wall, RehearsalEvent::Finished(&result));
-            if !rehearsal.keep {
-                break None;
-            }
-        }
-    };
-    if let Some(signal) = signal.filter(|_| !progress.finished) {
-        let now = clock.now();
-        on_event(now.wall, RehearsalEvent::Finished(&progress.to_result(RehearsalEnd::Signal(signal), now.mono)));
+    let daemon = AssembledDaemon::new(parts, |_| Ok(SimulatedBackend::default()))?;
+    let AssembledDaemon { hub, commands, journal_acks, driver, _servers, .. } = daemon;
+    let mut notifier = None;
+    if !rehearsal.notify.is_empty() {
+        let receivers = tokio::sync::watch::channel(rehearsal.notify.clone()).1;
+        notifier = Some(tokio::spawn(notify::run(receivers, hub, weak_journal, rehearsal.journal.clone())));
     }
-    notifier.inspect(JoinHandle::abort);
+    let mut simulation = SimulationLoop {
+        config: &rehearsal,
+        clock,
+        clock_control,
+        world: SimulatedWorld::new(settings, story.build_model(*seed), *seed),
+        progress: RehearsalProgress::new(&rehearsal),
+        driver,
+        commands,
+        journal_acks,
+        acks_received: 0,
+        print_rx,
+        pause_file_at: DAEMON_START,
+    };
+    let signal = simulation.run(&mut signals, &mut on_event).await;
+    if let Some(signal) = signal
+        && !simulation.progress.finished
+    {
+        let now = clock.now();
+        let result = simulation.progress.to_result(RehearsalEnd::Signal(signal), now.mono);
+        on_event(now.wall, RehearsalEvent::Finished(&result));
+    }
+    if let Some(notifier) = notifier {
+        notifier.abort();
+    }
+    let mut driver = simulation.driver;
     driver.ports.write_shutdown(signal.unwrap_or("the end of the story"), ShutdownOutcomes::default(), clock);
     close_journal(driver);
     Ok(())
 }
 
+/// Binds the dashboard's listener, and reports its address.
+async fn bind_dashboard(
+    address: SocketAddr,
+    clock: Clock,
+    on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>),
+) -> Result<WebListener, DaemonError> {
+    let recorder = metrics::install_recorder()?;
+    metrics::mark_simulated();
+    let listener = web::bind(address).await.map_err(|source| DaemonError::Listen { address, source })?;
+    let address = listener.local_addr().map_err(|source| DaemonError::Listen { address, source })?;
+    on_event(clock.now().wall, RehearsalEvent::Listening(address));
+    WebListener::new(listener, recorder, &[]).map_err(DaemonError::Token)
+}
+
+/// Runs the daemon and the simulated cluster in virtual time.
+struct SimulationLoop<'a> {
+    config: &'a RehearsalConfig,
+    clock: Clock,
+    clock_control: SimulatedClockHandle,
+    world: SimulatedWorld,
+    progress: RehearsalProgress,
+    driver: EngineDriver<DaemonPorts<SimulatedBackend>>,
+    commands: mpsc::Receiver<QueuedCommand>,
+    journal_acks: mpsc::Receiver<EngineEvent>,
+    acks_received: u64,
+    print_rx: Receiver<NewRecord>,
+    /// When to check the pause file next.
+    pause_file_at: MonotonicTime,
+}
+
+impl SimulationLoop<'_> {
+    /// Runs until the story ends, or until a signal arrives, whose name it returns.
+    async fn run(
+        &mut self,
+        signals: &mut SignalReceiver,
+        on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>),
+    ) -> Option<&'static str> {
+        let clock = self.clock;
+        let mut wake = Some(DAEMON_START);
+        loop {
+            let next = [self.world.next_event_at(), wake, self.progress.next_cue()].into_iter().flatten().min();
+            let next = next.unwrap_or(clock.tick() + PAUSE_FILE_INTERVAL).max(clock.tick());
+            let mut command_event = None;
+            tokio::select! {
+                biased;
+                signal = next_signal(signals) => return Some(signal),
+                Some(command) = self.commands.recv() => {
+                    command_event = Some(self.driver.ports.accept_command(command));
+                    self.clock_control.set(self.progress.arrival_time(clock.tick(), next));
+                }
+                () = self.progress.wait_for(next) => self.clock_control.set(next),
+            }
+            let now = clock.now();
+            for cue in self.progress.apply_due_cues(&mut self.world.model, now.mono) {
+                on_event(now.wall, RehearsalEvent::Cue(&cue));
+            }
+            for change in self.progress.advance_model(&mut self.world.model, now.mono) {
+                on_event(now.wall, RehearsalEvent::ModelChange(&change));
+            }
+            let events = self.collect_events(command_event, now.mono);
+            wake = run_turn(&mut self.driver, events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
+            if let Some(status) = self.driver.status(&CLUSTER.to_owned())
+                && let Some(run) = self.progress.observe_status(status, now.mono)
+            {
+                on_event(now.wall, RehearsalEvent::Proposed(&run));
+            }
+            self.wait_for_journal().await;
+            self.dispatch_output(now.wall, on_event);
+            if let Some(result) = self.check_end(now.mono) {
+                on_event(now.wall, RehearsalEvent::Finished(&result));
+                if !self.config.keep {
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Returns the engine's input for the turn at `now`.
+    fn collect_events(&mut self, command_event: Option<EngineEvent>, now: MonotonicTime) -> Vec<EngineEvent> {
+        let mut events = self.world.advance(now, true);
+        events.extend(command_event);
+        if now >= self.pause_file_at {
+            self.pause_file_at = now + PAUSE_FILE_INTERVAL;
+            let pause_file = self_monitor::read_pause_file(&self.config.journal);
+            events.push(EngineEvent::ObserverHealth(ObserverHealth { timer_lag: Duration::ZERO, pause_file }));
+        }
+        if self.config.listen.is_some() {
+            events.iter().for_each(metrics::record_event);
+        }
+        events
+    }
+
+    /// Waits in real time until every batch is acknowledged, and schedules the acknowledgements in virtual time.
+    async fn wait_for_journal(&mut self) {
+        while self.acks_received < self.driver.ports.batches_sent
+            && let Some(ack) = self.journal_acks.recv().await
+        {
+            self.acks_received += 1;
+            self.world.emit(JOURNAL_LATENCY, ack);
+        }
+    }
+
+    /// Passes the turn's probes and steps to the simulated cluster, and reports its records.
+    fn dispatch_output(&mut self, now: UnixMs, on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>)) {
+        let SimulatedBackend { probe_requests, steps } = std::mem::take(&mut self.driver.ports.backend);
+        for (target, kind) in probe_requests {
+            self.world.request_probe(&target, kind);
+        }
+        for record in self.print_rx.try_iter() {
+            on_event(now, RehearsalEvent::Record(&record));
+            self.progress.push_record(record);
+        }
+        for step in steps {
+            let executed = self.world.start_step(&step);
+            if executed.action.class() > ActionClass::Harmless {
+                let text = format!("DO    {} on {}, by {}", executed.action, executed.node, executed.id);
+                on_event(now, RehearsalEvent::Action(&text));
+            }
+        }
+    }
+
+    /// Returns the result if the story ends now.
+    fn check_end(&mut self, now: MonotonicTime) -> Option<RehearsalResult> {
+        let RehearsalConfig { story, settings, .. } = self.config;
+        let status = self.driver.status(&CLUSTER.to_owned());
+        let run_active = status.is_some_and(|status| status.run.is_some());
+        let is_healthy = status.is_none_or(|status| !status.has_failure());
+        let end = self.progress.check_end(now, run_active, is_healthy)?;
+        let mut result = self.progress.to_result(end, now);
+        if let Some(watched) = hub_settings(settings).clusters.first()
+            && let Some(status) = status
+        {
+            let cluster_info = watched.text_context(settings.mode);
+            result.headline = Some(api::build_headline(cluster_info, Some(status)));
+            // Use the recorded metrics: a VM may have used much CPU time then, and little now.
+            let node_metrics = machines::node_metrics(result.records.iter().map(|record| &record.body));
+            let past_status = ClusterStatus { node_metrics, ..ClusterStatus::default() };
+            result.prevention =
+                prevention_step(story, &watched.nodes, |key| api::finding_steps(cluster_info, &past_status, key));
+        }
+        Some(result)
+    }
+}
+
 /// Returns the first remedy for the story's risk finding, which existed before the outage.
 fn prevention_step(story: &Scenario, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> Vec<String>) -> Option<String> {
+    if !story.preventable {
+        return None;
+    }
     let mut rules = story.expected_findings.iter().filter_map(|name| diagnosis::find_rule(name));
-    let rule = rules.find(|rule| story.preventable && rule.class == Severity::Risk)?;
+    let rule = rules.find(|rule| rule.class == Severity::Risk)?;
     steps(&rule.finding_key(nodes.first()?)).into_iter().next()
 }
 

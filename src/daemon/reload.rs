@@ -3,7 +3,7 @@
 //!
 //! The engine keeps its state (`FleetEngine::reconfigure`). The journal, the socket and the dashboard stay up, as do
 //! the probes and API fallback of unchanged clusters, and unchanged receivers. Does not apply settings that need a
-//! restart (`config::config_patch`).
+//! restart (`config::changes`).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -79,34 +79,47 @@ fn read_and_validate(old: &LoadedConfig) -> Result<(LoadedConfig, Vec<String>), 
         compose::load_config(&old.config.file, |dir| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir));
     let (config, playbooks) = result.map_err(to_messages)?;
     check_reloadable(&old.config, &config).map_err(to_messages)?;
-    // A file that was already unusable is no reason to reject the reload: a restart would run without it too.
-    let existing_faults = file_checks::check_config_files(&old.config);
-    let is_new = |fault: &file_checks::ConfigFileProblem| {
-        !fault.is_warning && !existing_faults.iter().any(|candidate| candidate.is_same_problem(fault))
-    };
-    let new_faults: Vec<String> = file_checks::check_config_files(&config)
-        .iter()
-        .filter(|candidate| is_new(candidate))
-        .map(ToString::to_string)
-        .collect();
-    if !new_faults.is_empty() {
-        return Err(new_faults);
+    let new_problems = new_file_problems(&old.config, &config);
+    if !new_problems.is_empty() {
+        return Err(new_problems);
     }
-    let mut descriptions = list_changes(&old.config, &config);
+    let mut changes = list_changes(&old.config, &config);
+    changes.extend(list_playbook_changes(&old.playbooks, &playbooks));
+    for warning in compose::config_warnings(&config, &playbooks) {
+        tracing::warn!("{warning}");
+    }
+    Ok((LoadedConfig { config, playbooks }, changes))
+}
+
+/// Returns the errors in the files of `new` that `old` does not have. A file that was already unusable is no reason to
+/// reject the reload: a restart would run without it too.
+fn new_file_problems(old: &Config, new: &Config) -> Vec<String> {
+    let existing = file_checks::check_config_files(old);
+    let mut problems = Vec::new();
+    for problem in file_checks::check_config_files(new) {
+        if !problem.is_warning && !existing.iter().any(|known| known.is_same_problem(&problem)) {
+            problems.push(problem.to_string());
+        }
+    }
+    problems
+}
+
+/// Describes each playbook that is new, removed or changed.
+fn list_playbook_changes(old: &[Playbook], new: &[Playbook]) -> Vec<String> {
     let source_of = |playbooks: &[Playbook], name: &str| {
         playbooks.iter().find(|playbook| playbook.name == name).map(|playbook| playbook.source.clone())
     };
-    let names: BTreeSet<&str> = old.playbooks.iter().chain(&playbooks).map(|playbook| playbook.name.as_str()).collect();
-    descriptions.extend(names.into_iter().filter_map(|name| {
-        match (source_of(&old.playbooks, name), source_of(&playbooks, name)) {
-            (before, after) if before == after => None,
-            (None, _) => Some(format!("playbook {name}: new")),
-            (_, None) => Some(format!("playbook {name}: removed")),
-            _ => Some(format!("playbook {name}: changed")),
+    let names: BTreeSet<&str> = old.iter().chain(new).map(|playbook| playbook.name.as_str()).collect();
+    let mut changes = Vec::new();
+    for name in names {
+        match (source_of(old, name), source_of(new, name)) {
+            (before, after) if before == after => {}
+            (None, _) => changes.push(format!("playbook {name}: new")),
+            (_, None) => changes.push(format!("playbook {name}: removed")),
+            _ => changes.push(format!("playbook {name}: changed")),
         }
-    }));
-    compose::config_warnings(&config, &playbooks).iter().for_each(|warning| tracing::warn!("{warning}"));
-    Ok((LoadedConfig { config, playbooks }, descriptions))
+    }
+    changes
 }
 
 /// The current configuration, and the state at startup.
@@ -129,7 +142,9 @@ impl ConfigManager {
         if loaded.config.full_metrics {
             metrics::enable_full_metrics();
         }
-        if let Some(listen) = loaded.config.metrics_listen.clone().filter(|_| notifier.is_daemon) {
+        if notifier.is_daemon
+            && let Some(listen) = loaded.config.metrics_listen.clone()
+        {
             tokio::spawn(metrics_auth::monitor_metrics_auth(listen));
         }
         notifier.start_if_needed(&loaded.config).map_err(DaemonError::NotifyThread)?;
@@ -157,9 +172,11 @@ impl ConfigManager {
     ) {
         let ReloadAttempt { result, requested_by, reply_tx } = attempt;
         let file = self.current.borrow().config.file.display().to_string();
-        let applied = result.and_then(|(loaded, changes)| {
-            if changes.is_empty() { Ok(changes) } else { self.apply(loaded, driver, clock).map(|()| changes) }
-        });
+        let applied = match result {
+            Ok((_, changes)) if changes.is_empty() => Ok(changes),
+            Ok((loaded, changes)) => self.apply(loaded, driver, clock).map(|()| changes),
+            Err(errors) => Err(errors),
+        };
         let loaded = Arc::clone(&self.current.borrow());
         let to_record = |changes: Vec<String>, refused| {
             let config = &loaded.config;
@@ -175,10 +192,8 @@ impl ConfigManager {
         };
         match applied {
             Ok(changes) if changes.is_empty() => {
-                drop(
-                    reply_tx
-                        .send(CommandReply::NothingToDo(format!("nothing has changed in {file} since it was loaded"))),
-                );
+                let text = format!("nothing has changed in {file} since it was loaded");
+                drop(reply_tx.send(CommandReply::NothingToDo(text)));
             }
             Ok(changes) => {
                 let text = format!("{file} is loaded:\n  {}", changes.join("\n  "));
@@ -215,12 +230,17 @@ impl ConfigManager {
         let moved: BTreeSet<ClusterId> =
             old.clusters.iter().filter(|before| !is_unmoved(before)).map(|before| before.name.clone()).collect();
         // A cluster with an active run cannot change: defib must observe the result.
-        let busy = moved.iter().filter_map(|id| Some((id, driver.status(id)?.run.as_ref()?)));
-        let busy = busy.map(|(id, run)| {
-            let (run, playbook, node) = (&run.id, &run.playbook, &run.node);
-            format!("run {run} ({playbook} on {node}) is under way, so the nodes and addresses of {id} cannot change now; reload when it has ended")
-        });
-        let busy: Vec<String> = busy.collect();
+        let mut busy = Vec::new();
+        for id in &moved {
+            let Some(status) = driver.status(id) else { continue };
+            let Some(active_run) = &status.run else { continue };
+            let run = &active_run.id;
+            let playbook = &active_run.playbook;
+            let node = &active_run.node;
+            busy.push(format!(
+                "run {run} ({playbook} on {node}) is under way, so the nodes and addresses of {id} cannot change now; reload when it has ended"
+            ));
+        }
         if !busy.is_empty() {
             return Err(busy);
         }

@@ -104,9 +104,10 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
         skipped_guard,
     };
     for (turn, writes) in &turns {
-        player.turn(turn, writes);
+        player.run_turn(turn, writes);
         let at = turn.now;
-        (result.turns, result.until) = (result.turns + 1, at);
+        result.turns += 1;
+        result.until = at;
         let in_incident = at.mono >= header.opened_at.mono;
         let sides = (&mut player.recorded, &mut player.replayed);
         compare_rows(&mut result, at, sides, in_incident);
@@ -116,7 +117,9 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
         };
         let mut baseline = ReplayEngine::new(header, recorded);
         if recorded_action.is_none() {
-            turns.iter().take(result.turns).for_each(|(turn, writes)| baseline.turn(turn, writes));
+            for (turn, writes) in turns.iter().take(result.turns) {
+                baseline.run_turn(turn, writes);
+            }
         }
         let recorded_decision = baseline.decision(
             recorded_action.as_ref().map(|action| player.recorded.decision_for(action)),
@@ -170,18 +173,15 @@ impl<'a> ReplayEngine<'a> {
         }
     }
 
-    fn turn(&mut self, turn: &RecordedTurn, writes: &[&RecordedBatch]) {
+    fn run_turn(&mut self, turn: &RecordedTurn, writes: &[&RecordedBatch]) {
         let ReplayEngine { cluster, driver, recorded, replayed, latest_observations } = self;
-        [&mut *recorded, &mut *replayed].into_iter().for_each(EngineOutputLog::begin_turn);
+        recorded.begin_turn();
+        replayed.begin_turn();
         let mut events = remap_events(turn, cluster, (recorded, replayed));
         if let Some(latest_observations) = latest_observations {
             let acted = writes.iter().any(|write| !write.steps.is_empty());
-            repeat_observations(
-                latest_observations,
-                &mut driver.ports.probe_requests,
-                &mut events,
-                acted.then_some(turn.now),
-            );
+            let acted_at = if acted { Some(turn.now) } else { None };
+            repeat_observations(latest_observations, &mut driver.ports.probe_requests, &mut events, acted_at);
         }
         driver.run_turn(events, turn.now);
         for batch in driver.ports.batches.drain(..) {
@@ -202,14 +202,18 @@ impl<'a> ReplayEngine<'a> {
         }
     }
 
-    /// Returns the action that was taken, or why this engine does not take the `other_action` action.
+    /// Returns the action that was taken, or why this engine does not take `other_action`.
     fn decision(
         &mut self,
         taken: Option<ReplayDecision>,
         other_action: Option<&RecordedIntent>,
         at: ClockReading,
     ) -> ReplayDecision {
-        taken.or_else(|| Some(self.find_blockers(other_action?, at))).unwrap_or(ReplayDecision::Blocked(Vec::new()))
+        match (taken, other_action) {
+            (Some(decision), _) => decision,
+            (None, Some(action)) => self.find_blockers(action, at),
+            (None, None) => ReplayDecision::Blocked(Vec::new()),
+        }
     }
 
     /// Returns what blocks this action. The engine's records show only blockers of playbooks that would otherwise run,
@@ -237,17 +241,23 @@ impl<'a> ReplayEngine<'a> {
         };
         let status = self.driver.status(self.cluster);
         let run = status.and_then(|status| status.run.as_ref());
-        if let Some(run) = run.filter(|run| run.playbook == action.playbook && run.node == action.node) {
+        if let Some(run) = run
+            && run.playbook == action.playbook
+            && run.node == action.node
+        {
             let text = format!("{} is under way, and {}", run.id, run.phase);
             return ReplayDecision::Blocked(vec![("run".to_owned(), text, "by itself".to_owned())]);
         }
         let is_match = |decision: &&defib_engine::status::PlaybookDecision| {
             decision.playbook == action.playbook && decision.node == action.node
         };
-        let results =
-            status.and_then(|status| status.decisions.iter().find(is_match)).map(|decision| &decision.check_results);
-        let results = results.or(preview_plan.as_ref().map(|plan| &plan.check_results));
-        ReplayDecision::Blocked(results.into_iter().flat_map(|results| &results.blockers).map(describe).collect())
+        let decision = status.and_then(|status| status.decisions.iter().find(is_match));
+        let results = match (decision, &preview_plan) {
+            (Some(decision), _) => &decision.check_results,
+            (None, Some(plan)) => &plan.check_results,
+            (None, None) => return ReplayDecision::Blocked(Vec::new()),
+        };
+        ReplayDecision::Blocked(results.blockers.iter().map(describe).collect())
     }
 }
 
@@ -289,7 +299,9 @@ fn remap_events(
                 recorded.unacked.remove(batch);
                 let index = recorded.batches.iter().rposition(|id| id == batch);
                 let batch = index.and_then(|index| replayed.batches.get(index)).copied();
-                if let Some(batch) = batch.filter(|batch| replayed.unacked.remove(batch)) {
+                if let Some(batch) = batch
+                    && replayed.unacked.remove(&batch)
+                {
                     events.push(EngineEvent::BatchStored { cluster: cluster.clone(), batch, result: result.clone() });
                 }
             }
@@ -377,7 +389,9 @@ fn compare_actions(
         if expected.map(key) != actual.map(key) {
             return Some((expected.cloned(), actual.cloned()));
         }
-        result.matching_actions.extend(actual.map(|action| (at, action.clone())));
+        if let Some(action) = actual {
+            result.matching_actions.push((at, action.clone()));
+        }
     }
     None
 }

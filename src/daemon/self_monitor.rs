@@ -36,7 +36,7 @@ pub(super) async fn write_heartbeats(journal: PathBuf) {
 /// Sends health reports until the main loop exits.
 pub(super) async fn report_observer_health(journal: PathBuf, clock: Clock, events: mpsc::Sender<EngineEvent>) {
     let mut last_sent = None;
-    let mut late = Duration::ZERO;
+    let mut timer_lag = Duration::ZERO;
     let mut pending_check = None;
     loop {
         let dir = journal.clone();
@@ -54,20 +54,20 @@ pub(super) async fn report_observer_health(journal: PathBuf, clock: Clock, event
                 ))
             }
         };
-        let health = ObserverHealth { timer_lag: late, pause_file };
+        let health = ObserverHealth { timer_lag, pause_file };
         // Every timer is a few milliseconds late, so small changes are not reported.
         let changed = last_sent.as_ref().is_none_or(|old: &ObserverHealth| {
             old.pause_file != health.pause_file || old.timer_lag.abs_diff(health.timer_lag) > Duration::from_millis(20)
         });
-        if changed && events.send(EngineEvent::ObserverHealth(health.clone())).await.is_err() {
-            return;
-        }
         if changed {
+            if events.send(EngineEvent::ObserverHealth(health.clone())).await.is_err() {
+                return;
+            }
             last_sent = Some(health);
         }
         let sleep_start = clock.tick();
         tokio::time::sleep(REPORT_INTERVAL).await;
-        late = clock.tick().since(sleep_start).saturating_sub(REPORT_INTERVAL);
+        timer_lag = clock.tick().since(sleep_start).saturating_sub(REPORT_INTERVAL);
         if events.is_closed() {
             return;
         }

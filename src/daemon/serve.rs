@@ -51,11 +51,11 @@ pub(super) fn start_servers(
         Err(_) => {}
     }
     if let Some(WebListener { listener, metrics, guard, logins: login_tokens, metrics_listen }) = listening {
-        let machine_api = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), metrics));
+        let monitoring = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), metrics));
         if let Some(listen) = metrics_listen {
-            threads.push(spawn_server("metrics", web::serve_metrics(listen, Arc::clone(&machine_api)))?);
+            threads.push(spawn_server("metrics", web::serve_metrics(listen, Arc::clone(&monitoring)))?);
         }
-        let site = DashboardSite::new(Arc::clone(hub), machine_api, (guard, login_tokens), journal.to_owned());
+        let site = DashboardSite::new(Arc::clone(hub), monitoring, (guard, login_tokens), journal.to_owned());
         threads.push(spawn_server("listener", web::serve(listener, Arc::new(site)))?);
     }
     Ok(threads)

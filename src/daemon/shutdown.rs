@@ -134,8 +134,10 @@ impl ShutdownOutcomes {
     /// Returns the outcome of a step that has none in the journal yet: the one received, or *unknown*.
     pub(super) fn take_outcome(&mut self, step: &StepId, signal_name: &str) -> StepOutcome {
         self.outcomes.remove(step).unwrap_or_else(|| {
-            let abort_note =
-                self.aborted_by.map_or_else(String::new, |second_signal| format!(", and at once by {second_signal}"));
+            let abort_note = match self.aborted_by {
+                Some(second_signal) => format!(", and at once by {second_signal}"),
+                None => String::new(),
+            };
             StepOutcome::Unknown(format!(
                 "defib was ended by {signal_name}{abort_note}, before this step's end was known"
             ))
@@ -165,7 +167,10 @@ fn waiting_message(pending: &PendingTalosCall) -> String {
 fn abandon_message(pending: &PendingTalosCall, signal_name: &str) -> String {
     let (description, _) = describe_interruption(&pending.action);
     let node = &pending.node;
-    let address = pending.address.map_or_else(|| format!("ADDRESS-OF-{node}"), |address| address.to_string());
+    let address = match pending.address {
+        Some(address) => address.to_string(),
+        None => format!("ADDRESS-OF-{node}"),
+    };
     match &pending.action {
         Action::RestartService { service, .. } => format!(
             "{signal_name} again: Talos has not answered {description} on {node}, and may leave it stopped for good. `defib run` in mode ask or act starts it \

@@ -52,16 +52,14 @@ impl DaemonStartup {
     ) -> DaemonStartup {
         let mut constraints = ConstraintStore::new(saved, known, clock.now());
         let (successors, machines_batch) = constraints.apply_config(config, clock.now());
-        let interrupted = Vec::new();
-        let unfinished_runs = Vec::new();
         DaemonStartup {
             clock,
             journal,
             constraints,
             machines_batch,
             successors,
-            interrupted,
-            unfinished_runs,
+            interrupted: Vec::new(),
+            unfinished_runs: Vec::new(),
             damaged: None,
             last_alive_ms: None,
         }

@@ -4,6 +4,7 @@
 //! sd_notify(3). Does not support abstract sockets, which systemd no longer uses.
 
 use std::os::unix::net::UnixDatagram;
+use std::path::Path;
 use std::time::Duration;
 
 use defib_engine::time::MonotonicTime;
@@ -25,14 +26,14 @@ pub(super) struct SystemdNotifier {
 impl SystemdNotifier {
     /// Connects to `NOTIFY_SOCKET`, if it is set.
     pub(super) fn from_env() -> SystemdNotifier {
-        let connect = |path: std::ffi::OsString| {
-            let socket = UnixDatagram::unbound()?;
-            socket.set_nonblocking(true)?;
-            socket.connect(path).map(|()| socket)
-        };
-        let connected = std::env::var_os("NOTIFY_SOCKET").map(connect).transpose();
-        let log_error = |error: &std::io::Error| tracing::warn!(%error, "systemd cannot be told");
-        SystemdNotifier { socket: connected.inspect_err(log_error).ok().flatten(), ..SystemdNotifier::default() }
+        let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return SystemdNotifier::default() };
+        match connect(Path::new(&path)) {
+            Ok(socket) => SystemdNotifier { socket: Some(socket), ..SystemdNotifier::default() },
+            Err(error) => {
+                tracing::warn!(%error, "systemd cannot be told");
+                SystemdNotifier::default()
+            }
+        }
     }
 
     /// Called after each turn. The daemon is ready once the state of every cluster is known, or known to be unknown.
@@ -64,10 +65,18 @@ impl SystemdNotifier {
 
     /// Sends a message. Returns whether that worked.
     fn send(&self, text: &str) -> bool {
-        let sent = self.socket.as_ref().map(|socket| socket.send(text.as_bytes()));
-        if let Some(Err(error)) = &sent {
+        let Some(socket) = &self.socket else { return false };
+        let result = socket.send(text.as_bytes());
+        if let Err(error) = &result {
             tracing::debug!(%error, "systemd was not told");
         }
-        matches!(sent, Some(Ok(_)))
+        result.is_ok()
     }
+}
+
+fn connect(path: &Path) -> std::io::Result<UnixDatagram> {
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.connect(path)?;
+    Ok(socket)
 }

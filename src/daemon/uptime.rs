@@ -38,11 +38,13 @@ impl UptimeCounter {
         now.mono.since(self.flushed_at) >= FLUSH_INTERVAL
     }
 
-    /// Returns the totals up to `now`. From then on, only `watched` clusters are counted.
+    /// Returns the totals up to `now`. From then on, only clusters that pass `is_watched` are counted.
     pub(super) fn flush(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) -> Vec<DailyUptime> {
         for (cluster, state) in std::mem::take(&mut self.states) {
             self.accumulate(&cluster, state, now);
-            self.states.extend(is_watched(&cluster).then_some((cluster, (state.0, now.mono))));
+            if is_watched(&cluster) {
+                self.states.insert(cluster, (state.0, now.mono));
+            }
         }
         self.flushed_at = now.mono;
         let minutes = |ms: i64| ms as f64 / 60_000.0;
@@ -67,7 +69,9 @@ impl UptimeCounter {
         for (day, ms) in [(day - 1, elapsed - today), (day, today)].into_iter().filter(|(_, ms)| *ms > 0) {
             let (watched, outage) = self.totals.entry((cluster.clone(), day)).or_default();
             *watched += ms;
-            *outage += if level == HealthLevel::Outage { ms } else { 0 };
+            if level == HealthLevel::Outage {
+                *outage += ms;
+            }
         }
     }
 }

@@ -12,6 +12,14 @@ fn openssl(env: &CliEnv, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Creates a CA, and returns its `ca:` block for a machine configuration.
+fn create_ca(env: &CliEnv, name: &str) -> String {
+    openssl(env, &format!("ecparam -name prime256v1 -genkey -noout -out {name}.key"));
+    openssl(env, &format!("req -x509 -new -key {name}.key -subj /O={name} -days 3650 -out {name}.crt"));
+    let base64 = |extension: &str| openssl(env, &format!("base64 -A -in {name}.{extension}"));
+    format!("ca:\n            crt: {}\n            key: {}\n", base64("crt"), base64("key"))
+}
+
 #[test]
 fn client_certificates_are_issued_from_a_machine_configuration() {
     if !defib_harness::has_program("openssl") {
@@ -19,14 +27,8 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     }
     let env = CliEnv::new();
     let openssl = |line: &str| openssl(&env, line);
-    let create_ca = |name: &str| {
-        openssl(&format!("ecparam -name prime256v1 -genkey -noout -out {name}.key"));
-        openssl(&format!("req -x509 -new -key {name}.key -subj /O={name} -days 3650 -out {name}.crt"));
-        let base64 = |extension: &str| openssl(&format!("base64 -A -in {name}.{extension}"));
-        format!("ca:\n            crt: {}\n            key: {}\n", base64("crt"), base64("key"))
-    };
-    let kubernetes = create_ca("kubernetes");
-    let etcd = create_ca("etcd");
+    let kubernetes = create_ca(&env, "kubernetes");
+    let etcd = create_ca(&env, "etcd");
     let text = format!(
         "version: v1alpha1\nmachine:\n    type: controlplane\ncluster:\n        {kubernetes}        etcd:\n          {}---\n\
          apiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n",

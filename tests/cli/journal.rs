@@ -73,7 +73,8 @@ fn install_released_journal(env: &CliEnv, commit: &str) {
     let minute_ago = defib::clock::Clock::start().now().wall.0 - 60_000;
     let mut sql = format!(
         "UPDATE intent SET reserved_at_ms = {minute_ago}, boot = NULL;
-         UPDATE record SET at_ms = {minute_ago}, body = json_set(body, '$.until_ms', {minute_ago} + 3600000, '$.boot', NULL)
+         UPDATE record SET at_ms = {minute_ago}, \
+           body = json_set(body, '$.until_ms', {minute_ago} + 3600000, '$.boot', NULL)
          WHERE kind = 'command';"
     );
     if commit != "360212b" {

@@ -121,6 +121,28 @@ fn dashboard_queries(dashboard: &Value) -> Vec<(String, String)> {
     panels.iter().flat_map(panel_queries).collect()
 }
 
+/// Asserts that the Grafana dashboard lists both clusters, and that each of its queries has data since `start`.
+fn assert_dashboard_has_data(prometheus: &PrometheusServer, start: f64) {
+    let dashboard: Value = serde_json::from_str(&read_file(Path::new(&deploy_path("grafana/defib.json")))).unwrap();
+    let variable = dashboard["templating"]["list"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|variable| variable["name"] == "cluster")
+        .unwrap();
+    assert_eq!(variable["query"]["query"], "label_values(defib_cluster_state, cluster)");
+    let clusters = || prometheus.get("label/cluster/values?match[]=defib_cluster_state");
+    wait_until("both are scraped", || clusters() == serde_json::json!(["model", "prod"]));
+    let queries = dashboard_queries(&dashboard);
+    assert!(queries.len() >= 6, "{queries:?}");
+    for (panel, query) in queries {
+        let query = query.replace("$cluster", "(model|prod)").replace("$__rate_interval", "5s");
+        assert!(!query.contains('$'), "{panel}: {query}");
+        let has_data = || prometheus.query_range(start, &query).as_array().is_some_and(|series| !series.is_empty());
+        wait_until(&format!("{panel} has data: {query}"), has_data);
+    }
+}
+
 /// Scrapes an outage over TLS with a token, and a rehearsal.
 #[test]
 fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
@@ -169,24 +191,7 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     let page = http_exchange_at(stage.port, "GET /findings HTTP/1.0\r\nHost: localhost\r\n\r\n");
     assert!(page.contains(&format!("id=\"{}\"", runbook.trim_start_matches('#'))), "{runbook}");
 
-    let dashboard: Value = serde_json::from_str(&read_file(Path::new(&deploy_path("grafana/defib.json")))).unwrap();
-    let variable = dashboard["templating"]["list"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .find(|variable| variable["name"] == "cluster")
-        .unwrap();
-    assert_eq!(variable["query"]["query"], "label_values(defib_cluster_state, cluster)");
-    let clusters = || prometheus.get("label/cluster/values?match[]=defib_cluster_state");
-    wait_until("both are scraped", || clusters() == serde_json::json!(["model", "prod"]));
-    let queries = dashboard_queries(&dashboard);
-    assert!(queries.len() >= 6, "{queries:?}");
-    for (panel, query) in queries {
-        let query = query.replace("$cluster", "(model|prod)").replace("$__rate_interval", "5s");
-        assert!(!query.contains('$'), "{panel}: {query}");
-        let has_data = || prometheus.query_range(start, &query).as_array().is_some_and(|series| !series.is_empty());
-        wait_until(&format!("{panel} has data: {query}"), has_data);
-    }
+    assert_dashboard_has_data(&prometheus, start);
 
     let response = http_exchange_at(rehearsal.port, "GET /metrics HTTP/1.0\r\n\r\n");
     let metrics = response.split_once("\r\n\r\n").unwrap().1;

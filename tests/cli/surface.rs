@@ -324,7 +324,9 @@ fn collect_file_names(dir: &Path, facts: &mut SurfaceFacts) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let numbered = name.starts_with(|first: char| first.is_ascii_digit()) || name.contains("-I-");
-        facts.extend((!numbered).then(|| format!("file journal/{name}")));
+        if !numbered {
+            facts.insert(format!("file journal/{name}"));
+        }
     }
 }
 

@@ -54,7 +54,8 @@ impl Pty<'_> {
             };
             match (&part[numbers.len()..=numbers.len()], numbers.split_once(';')) {
                 ("H", Some((y, x))) => {
-                    (row, column) = (y.parse::<usize>().unwrap() - 1, x.parse::<usize>().unwrap() - 1)
+                    row = y.parse::<usize>().unwrap() - 1;
+                    column = x.parse::<usize>().unwrap() - 1;
                 }
                 ("J", _) => cells.fill([' '; 120]),
                 _ => {}

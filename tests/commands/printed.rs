@@ -115,7 +115,7 @@ fn quoted_spans(text: &str, delimiter: char) -> impl Iterator<Item = &str> {
 /// Extracts backticked text and whole string literals. Skips comments, tests, and the steps of a rule.
 fn extract_from_source(source: &str) -> Vec<String> {
     let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    let source = source.rsplit("\n    part: Part::").next().unwrap_or_default().replace("\\\"", "'");
+    let source = source.rsplit("\n    component: Component::").next().unwrap_or_default().replace("\\\"", "'");
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     // Many sentences begin with defib's name.
     let literals = |line| quoted_spans(line, '"').filter(|text| !text.starts_with("defib "));

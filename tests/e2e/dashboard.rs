@@ -79,7 +79,16 @@ pub(crate) fn in_a_browser(stage: &E2eContext) {
 
     check_other_pages(&mut browser, report.as_str().unwrap());
 
-    // After the VIP is lost, the page shows the direct route until the VIP has been healthy for a while.
+    check_vip_loss(stage, &mut browser);
+
+    check_phone_and_no_script(&mut browser);
+    check_pause_form(stage, &config, &daemon, &mut browser);
+
+    check_stale_page(stage, &config, daemon, &mut browser);
+}
+
+/// After the VIP is lost, the page shows the direct route until the VIP has been healthy for a while.
+fn check_vip_loss(stage: &E2eContext, browser: &mut HeadlessBrowser) {
     for node in defib_lab::LabNode::CONTROL_PLANES {
         stage.lab.inject_fault(LabFault::LoseVip(node)).unwrap();
     }
@@ -92,11 +101,6 @@ pub(crate) fn in_a_browser(stage: &E2eContext) {
     stage.lab.heal().unwrap();
     let back = format!("{} && !{}", page_is_healthy(), page_contains("Route directly to"));
     browser.wait_until("the page goes back to the address", 2 * TIMEOUT, &back);
-
-    check_phone_and_no_script(&mut browser);
-    check_pause_form(stage, &config, &daemon, &mut browser);
-
-    check_stale_page(stage, &config, daemon, &mut browser);
 }
 
 /// On a phone the first step is in the first screen, and its command is one line that a button copies.

@@ -115,6 +115,18 @@ pub(crate) fn every_call(stage: &E2eContext) {
         (MACHINE, "Reset", json!({ "reboot": true }), "PermissionDenied", "not authorized"),
     ];
     let responses = assert_calls(stage, "lab", LabNode::Cp1, &calls);
+    assert_response_contents(&responses);
+
+    let denied = [
+        (MACHINE, "ServiceRestart", id("kubelet"), "PermissionDenied", "not authorized"),
+        (MACHINE, "Reboot", empty(), "PermissionDenied", "not authorized"),
+    ];
+    assert_calls(stage, "reader", LabNode::Cp1, &denied);
+    assert_reboot_changes_boot_time(stage);
+}
+
+/// Checks a few fields of the responses in [`every_call`].
+fn assert_response_contents(responses: &[Value]) {
     let response_to =
         |call: &str| responses.iter().find(|response| response["method"].as_str().unwrap().ends_with(call)).unwrap();
     assert_eq!(response_to("/Get")["resource"]["stage"], "running");
@@ -124,13 +136,6 @@ pub(crate) fn every_call(stage: &E2eContext) {
         Value::Null,
         "as of a node that is asked itself"
     );
-
-    let denied = [
-        (MACHINE, "ServiceRestart", id("kubelet"), "PermissionDenied", "not authorized"),
-        (MACHINE, "Reboot", empty(), "PermissionDenied", "not authorized"),
-    ];
-    assert_calls(stage, "reader", LabNode::Cp1, &denied);
-    assert_reboot_changes_boot_time(stage);
 }
 
 /// Asserts that a reboot call results in a later boot time.
@@ -209,7 +214,8 @@ pub(crate) fn first_talosconfig(stage: &E2eContext) {
         (output.status.code().unwrap(), combined)
     };
     let secrets = text(layout.pki().join("secrets.yaml"));
-    let (api, file) = (format!("https://{VIP}:{API_PORT}"), text(talosconfig.clone()));
+    let api = format!("https://{VIP}:{API_PORT}");
+    let file = text(talosconfig.clone());
     let gen_args =
         ["gen", "config", "lab", &api, "--with-secrets", &secrets, "-t", "talosconfig", "-o", &file, "--force"];
     let (code, combined) = code_and_output(talosctl(stage, &gen_args));

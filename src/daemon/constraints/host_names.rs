@@ -57,7 +57,10 @@ fn apply_node_name(known: &mut [KnownMachine], observation: &mut Observation) ->
     };
     let in_cluster = |entry: &KnownMachine| entry.watched && entry.cluster == *cluster;
     let is_new_name = match_identity(known.iter_mut().filter(|entry| in_cluster(entry)).collect(), node, identity);
-    is_new_name.then(|| known.iter().position(|entry| in_cluster(entry) && entry.node == *node)).flatten()
+    if !is_new_name {
+        return None;
+    }
+    known.iter().position(|entry| in_cluster(entry) && entry.node == *node)
 }
 
 /// Matches the identity reported at `node`'s address against `nodes`. Returns true if that node's host name is new.

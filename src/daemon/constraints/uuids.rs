@@ -110,30 +110,28 @@ mod tests {
                 format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{extra_cluster}");
             let config = ParsedConfig::new(&dir.join("defib.yaml"), &text).finish().unwrap();
             let clock = Clock::start();
-            let DaemonStartup { journal, constraints: mut binding, machines_batch: watched, .. } =
+            let DaemonStartup { journal, mut constraints, machines_batch, .. } =
                 DaemonStartup::open(&config, clock).unwrap();
             let settings = compose::engine_settings(&config, Vec::new());
-            let saved = binding.state_at(clock.now()).clone();
+            let saved = constraints.state_at(clock.now()).clone();
             let hub = Arc::new(StatusHub::new(clock, hub_settings(&config, &settings, None)).0);
             let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
             let ports =
-                DaemonPorts::new(journal, NoopBackend, (hub, std::sync::mpsc::sync_channel(0).0), None, binding);
-            ports.append(watched);
+                DaemonPorts::new(journal, NoopBackend, (hub, std::sync::mpsc::sync_channel(0).0), None, constraints);
+            ports.append(machines_batch);
             TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), ports), config, clock }
         }
 
         fn observe(&mut self, (cluster, node): (&str, &str), kind: ProbeKind, facts: ProbeData) {
             let target = ProbeTarget::Node(cluster.to_owned(), node.to_owned());
             let now = self.clock.now();
-            let sent = now.mono;
-            let at = now.mono;
             let outcome = ProbeOutcome::Healthy(facts);
             let mut event = EngineEvent::Observed(Observation {
                 target,
                 path: ProbePath::Talos,
                 kind,
-                sent_at: sent,
-                finished_at: at,
+                sent_at: now.mono,
+                finished_at: now.mono,
                 outcome,
             });
             self.driver.identify_machine(&mut event, || compose::engine_settings(&self.config, Vec::new()), now);

@@ -15,13 +15,19 @@ pub(in crate::daemon) fn move_log_dirs(log_dir: &LogDirectory, successors: &Succ
         let node = log_dir.node_log(cluster, "node");
         Some(log_dir.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
     };
-    let clusters = ["nodes", "incidents"].into_iter().flat_map(|parent| {
-        let paths = move |(from, to): (&String, &String)| cluster_dir(parent, from).zip(cluster_dir(parent, to));
-        successors.renamed.iter().filter_map(paths)
-    });
+    let mut clusters = Vec::new();
+    for parent in ["nodes", "incidents"] {
+        for (from, to) in &successors.renamed {
+            if let Some(from_dir) = cluster_dir(parent, from)
+                && let Some(to_dir) = cluster_dir(parent, to)
+            {
+                clusters.push((from_dir, to_dir));
+            }
+        }
+    }
     let node_dir = |cluster, node| log_dir.node_log(cluster, node).as_ref().to_owned();
     let nodes = successors.renamed_nodes().map(|(cluster, from, to)| (node_dir(cluster, from), node_dir(cluster, to)));
-    if let Err(error) = move_all(clusters).and_then(|()| move_all(nodes)) {
+    if let Err(error) = move_all(clusters.into_iter()).and_then(|()| move_all(nodes)) {
         tracing::error!(%error, folder = %log_dir.as_ref().display(), "cannot move received logs to their new name");
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct RehearsalProgress {
     cues_applied: usize,
     /// A real instant and its virtual time, from the last speed change.
     time_anchor: (Instant, MonotonicTime),
-    bystander: ModelObserver,
+    observer: ModelObserver,
     pub(super) availability: Vec<(Duration, bool)>,
     available_since: Option<MonotonicTime>,
     /// How long the API must be available before the rehearsal ends.
@@ -54,11 +54,8 @@ pub(super) struct RehearsalProgress {
 impl RehearsalProgress {
     pub(super) fn new(rehearsal: &RehearsalConfig) -> RehearsalProgress {
         // Messages about the end are sent half a minute after the findings have closed.
-        let steady = if rehearsal.notify.is_empty() { STEADY_PERIOD } else { STEADY_PERIOD * 2 };
-        RehearsalProgress {
-            steady_period: steady,
-            ..RehearsalProgress::with_speed(rehearsal.story.clone(), rehearsal.speed)
-        }
+        let steady_period = if rehearsal.notify.is_empty() { STEADY_PERIOD } else { STEADY_PERIOD * 2 };
+        RehearsalProgress { steady_period, ..RehearsalProgress::with_speed(rehearsal.story.clone(), rehearsal.speed) }
     }
 
     pub(super) fn with_speed(story: Scenario, speed: Option<f64>) -> RehearsalProgress {
@@ -73,7 +70,7 @@ impl RehearsalProgress {
             first_cue_at: first,
             cues_applied: 0,
             time_anchor: (Instant::now(), first),
-            bystander: ModelObserver::default(),
+            observer: ModelObserver::default(),
             availability: Vec::new(),
             available_since: None,
             steady_period: STEADY_PERIOD,
@@ -111,30 +108,35 @@ impl RehearsalProgress {
         if proposed == self.proposed.as_ref() {
             return None;
         }
-        (self.proposed, self.time_anchor) = (proposed.cloned(), (Instant::now(), now.max(self.first_cue_at)));
+        self.proposed = proposed.cloned();
+        self.time_anchor = (Instant::now(), now.max(self.first_cue_at));
         self.proposed.clone()
     }
 
     /// Returns the real instant for a virtual time. `None` means immediately.
     fn real_instant(&self, tick: MonotonicTime) -> Option<Instant> {
-        let speed = self.effective_speed().filter(|_| tick > self.first_cue_at)?;
+        if tick <= self.first_cue_at {
+            return None;
+        }
+        let speed = self.effective_speed()?;
         let (real, from) = self.time_anchor;
         Some(real + Duration::try_from_secs_f64(tick.since(from).as_secs_f64() / speed).unwrap_or_default())
     }
 
     /// Waits until this virtual time. Other tasks get their turn in any case.
     pub(super) async fn wait_for(&self, tick: MonotonicTime) {
-        match self.real_instant(tick).filter(|deadline| *deadline > Instant::now() + MIN_SLEEP) {
-            Some(deadline) => tokio::time::sleep_until(deadline).await,
-            None => tokio::task::yield_now().await,
+        match self.real_instant(tick) {
+            Some(deadline) if deadline > Instant::now() + MIN_SLEEP => tokio::time::sleep_until(deadline).await,
+            _ => tokio::task::yield_now().await,
         }
     }
 
     /// The virtual time for a request that arrives between `now` and `next`.
     pub(super) fn arrival_time(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
+        let Some(speed) = self.effective_speed() else { return now };
         let (real, from) = self.time_anchor;
-        let passed = |speed: f64| Duration::try_from_secs_f64(real.elapsed().as_secs_f64() * speed).unwrap_or_default();
-        self.effective_speed().map_or(now, |speed| (from + passed(speed)).clamp(now, next))
+        let elapsed = Duration::try_from_secs_f64(real.elapsed().as_secs_f64() * speed).unwrap_or_default();
+        (from + elapsed).clamp(now, next)
     }
 
     /// Applies the cues that are due, and returns them.
@@ -183,8 +185,8 @@ impl RehearsalProgress {
         if self.availability.last().is_none_or(|(_, was_available)| *was_available) != available {
             self.availability.push((now.since(self.first_cue_at), available));
         }
-        self.available_since = available.then(|| self.available_since.unwrap_or(now));
-        self.bystander.poll(model)
+        self.available_since = if available { Some(self.available_since.unwrap_or(now)) } else { None };
+        self.observer.poll(model)
     }
 
     /// Returns how the rehearsal ends, if it ends now. While something may still recover by itself, virtual time runs
@@ -199,29 +201,29 @@ impl RehearsalProgress {
             self.speed = None;
             return None;
         }
-        let end = match (steady && !run_active, now.since(last_cue_at) >= RECOVERY_TIMEOUT) {
-            (true, _) => RehearsalEnd::Recovered,
-            (false, true) => RehearsalEnd::TimedOut,
-            (false, false) => return None,
+        let end = if steady && !run_active {
+            RehearsalEnd::Recovered
+        } else if now.since(last_cue_at) >= RECOVERY_TIMEOUT {
+            RehearsalEnd::TimedOut
+        } else {
+            return None;
         };
+        self.finished = true;
         // If the rehearsal continues, it does so in real time.
-        (self.finished, self.speed, self.time_anchor) = (true, Some(1.0), (Instant::now(), now));
+        self.speed = Some(1.0);
+        self.time_anchor = (Instant::now(), now);
         Some(end)
     }
 
     pub(super) fn to_result(&self, end: RehearsalEnd, now: MonotonicTime) -> RehearsalResult {
-        let service = self.availability.clone();
-        let records = self.records.clone();
-        let ended = now.since(self.first_cue_at);
-        let unchecked = self.unchecked.clone();
         RehearsalResult {
             end,
-            duration: ended,
-            availability: service,
-            records,
+            duration: now.since(self.first_cue_at),
+            availability: self.availability.clone(),
+            records: self.records.clone(),
             headline: None,
             prevention: None,
-            unchecked,
+            unchecked: self.unchecked.clone(),
         }
     }
 }

@@ -168,7 +168,8 @@ fn non_ascii_runbook_url_is_a_link_at_every_service() {
     let stage = CliEnv::new();
     let services = FakeServices::start(false);
     stage.append_config(&services.configure(&stage));
-    let (title, text) = ("prod: Outage".to_owned(), "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned());
+    let title = "prod: Outage".to_owned();
+    let text = "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned();
     notify_all(&stage, &NoticeBody { title, text, event: NoticeEvent::Outage, ..NoticeBody::default() });
     for name in SERVICE_NAMES {
         let body = &services.accepted(name)[0];

@@ -51,7 +51,9 @@ impl FakeNtfy {
             }
             path => {
                 write!(stream, "{{\"id\":\"open\",\"event\":\"open\"}}\n{}", self.cached.concat())?;
-                self.subscribers.extend(path.starts_with("/seen/json?since=").then_some(stream));
+                if path.starts_with("/seen/json?since=") {
+                    self.subscribers.push(stream);
+                }
                 return Ok(());
             }
         }

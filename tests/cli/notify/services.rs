@@ -19,7 +19,7 @@ pub(super) const RETRY_AFTER_S: i64 = 3;
 type Validation = Result<(), &'static str>;
 
 fn ensure(condition: bool, error: &'static str) -> Validation {
-    condition.then_some(()).ok_or(error)
+    if condition { Ok(()) } else { Err(error) }
 }
 
 /// Whether the value is a string of 1 to `max_len` UTF-16 code units.
