@@ -138,7 +138,10 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "store",
             allowed_values: &["etcd"],
-            build: |value, deadline| Some(Action::ReclaimSpace { deadline }).filter(|_| value == "etcd"),
+            build: |value, deadline| match value {
+                "etcd" => Some(Action::ReclaimSpace { deadline }),
+                _ => None,
+            },
         }),
     },
     ActionSpec {

@@ -30,18 +30,21 @@ impl ApiserverExits {
         };
         match facts {
             ProbeData::TalosKubeletLog(KubeletLog { last_exit: Some(exit), .. }) => {
-                let same_exit = self
-                    .0
-                    .get(node)
-                    .filter(|(previous, ..)| previous.log_line == exit.log_line && !exit.log_line.is_empty());
-                let repeats = same_exit.is_some_and(|(previous, read_at, repeats)| {
-                    *repeats || previous.age + observation.finished_at.since(*read_at) > exit.age + MIN_EXIT_GAP
-                });
+                let repeats = match self.0.get(node) {
+                    Some((previous, read_at, repeats))
+                        if previous.log_line == exit.log_line && !exit.log_line.is_empty() =>
+                    {
+                        *repeats || previous.age + observation.finished_at.since(*read_at) > exit.age + MIN_EXIT_GAP
+                    }
+                    _ => false,
+                };
                 // Uses the response time, not the request time: a one-shot check sends all probes at once, so the pod
                 // may first be seen in between.
                 self.0.insert(node.clone(), (exit.clone(), observation.finished_at, repeats));
             }
-            ProbeData::Apiserver(ApiserverStatus { ready: true, .. }) => drop(self.0.remove(node)),
+            ProbeData::Apiserver(ApiserverStatus { ready: true, .. }) => {
+                self.0.remove(node);
+            }
             _ => {}
         }
     }
@@ -64,7 +67,7 @@ impl ApiserverExits {
             return None;
         }
         let age = exit.age + now.since(*read_at);
-        (age <= RETENTION).then_some((exit, age))
+        if age <= RETENTION { Some((exit, age)) } else { None }
     }
 }
 

@@ -40,8 +40,11 @@ impl ApiserverFailure {
 
     /// Returns the checks on which it was stuck until its last response, unless etcd was among them.
     pub(crate) fn stuck_checks(&self) -> Option<String> {
-        let stuck = self.failing_span.1.since(self.failing_span.0) >= STUCK_AFTER && !self.failed_etcd_check();
-        (stuck && !self.failing_checks.is_empty()).then(|| self.failing_checks.join(", "))
+        let (first_at, last_at) = self.failing_span;
+        if last_at.since(first_at) < STUCK_AFTER || self.failed_etcd_check() || self.failing_checks.is_empty() {
+            return None;
+        }
+        Some(self.failing_checks.join(", "))
     }
 }
 

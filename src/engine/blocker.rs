@@ -1,6 +1,6 @@
 //! Blockers: which check did not pass, why, and when the blocker clears.
 //!
-//! The checks themselves are in `check`; `blockers` tracks which blockers were written to the journal.
+//! The checks themselves are in `check`; `cluster::blocker_log` tracks which blockers were written to the journal.
 
 use std::fmt;
 

@@ -150,7 +150,7 @@ struct PollSchedule {
 struct PollContext {
     now: ClockReading,
     /// What the network checks and the other clusters show about defib itself.
-    elsewhere: FleetContext,
+    fleet: FleetContext,
     /// The records to write to the journal.
     batch: JournalBatch,
     /// The probes, steps and replies for the caller to carry out.
@@ -266,14 +266,10 @@ impl ClusterEngine {
             self.withdraw_unsaved_run();
         }
         self.outbox.on_batch_stored(batch, result.is_ok(), self.history.breaker.harm(), now.mono);
-        let Some(run) = self
-            .runs
-            .current
-            .as_mut()
-            .filter(|run| matches!(run.phase, RunPhase::Reserving { batch: b } if b == batch))
-        else {
+        let Some(run) = &mut self.runs.current else { return };
+        if !matches!(run.phase, RunPhase::Reserving { batch: reserved_in } if reserved_in == batch) {
             return;
-        };
+        }
         match result {
             Ok(()) => run.phase = RunPhase::Durable,
             Err(reason) => {
@@ -306,7 +302,7 @@ impl ClusterEngine {
     pub(crate) fn poll(
         &mut self,
         now: ClockReading,
-        elsewhere: FleetContext,
+        fleet: FleetContext,
         rate_limiter: &mut ProbeRateLimiter,
     ) -> Option<PollOutput> {
         if !self.schedule.dirty && now.mono < self.schedule.wake_at {
@@ -319,7 +315,7 @@ impl ClusterEngine {
         }
         let batch = self.outbox.begin_batch(self.id.clone(), self.history.ledger.timestamp(now));
         let output = PollOutput { cluster: self.id.clone(), ..PollOutput::default() };
-        let mut poll = PollContext { now, elsewhere, batch, output };
+        let mut poll = PollContext { now, fleet, batch, output };
         let recovery_commands = self.apply_commands(&mut poll);
         self.diagnose(&mut poll);
         let open_findings = self.collect_open_findings(&poll);
@@ -344,14 +340,7 @@ impl ClusterEngine {
         let fault_since =
             self.status.findings.iter().filter(|finding| finding.class.is_failure()).map(|finding| finding.since).min();
         self.observed.store.changes.flush(&mut poll.batch.records, fault_since, now);
-        let unblock_at =
-            evaluations.iter().flat_map(|evaluation| &evaluation.check_results.blockers).filter_map(|blocker| {
-                match blocker.unblock_condition {
-                    UnblockCondition::At(tick) => Some(tick),
-                    _ => None,
-                }
-            });
-        let unblock_at = unblock_at.filter(|&tick| tick > now.mono).min();
+        let unblock_at = next_unblock_time(&evaluations, now.mono);
         let mut status = self.build_status(&open_findings, evaluations, &poll);
         status.outage = self.outages.update(&status);
         let PollContext { batch, mut output, .. } = poll;
@@ -373,12 +362,22 @@ impl ClusterEngine {
         output.batch = self.outbox.send(batch, now.mono);
         self.schedule.quiet &=
             self.runs.current.is_none() && self.observed.bursts.wake_at().is_none() && !self.policy.one_shot;
-        let debounce_deadlines =
-            self.tracked.values().filter_map(|tracked| tracked.debouncer.wake_at(self.timing(tracked.rule)));
-        let wake_times = debounce_deadlines.chain(self.observed.bursts.wake_at()).chain(self.incidents.wake_at());
-        let wake_times = wake_times.filter(|&tick| tick > now.mono).chain(unblock_at);
-        self.schedule.wake_at = wake_times.fold(now.mono + MAX_POLL_INTERVAL, MonotonicTime::min);
+        self.schedule.wake_at = self.next_wake_time(unblock_at, now.mono);
         Some(output)
+    }
+
+    /// Returns when the next poll is due if no event arrives.
+    fn next_wake_time(&self, unblock_at: Option<MonotonicTime>, now: MonotonicTime) -> MonotonicTime {
+        let debounce_deadlines =
+            self.tracked.values().map(|tracked| tracked.debouncer.wake_at(self.timing(tracked.rule)));
+        let other_deadlines = [self.observed.bursts.wake_at(), self.incidents.wake_at(), unblock_at];
+        let mut wake_at = now + MAX_POLL_INTERVAL;
+        for deadline in debounce_deadlines.chain(other_deadlines).flatten() {
+            if deadline > now {
+                wake_at = wake_at.min(deadline);
+            }
+        }
+        wake_at
     }
 
     fn timing(&self, rule: &DiagnosisRule) -> DebounceTiming {
@@ -395,7 +394,7 @@ impl ClusterEngine {
             settings: &self.settings,
             store: &self.observed.store,
             ledger: &self.history.ledger,
-            fleet: poll.elsewhere,
+            fleet: poll.fleet,
             now: poll.now.mono,
             wall: poll.now.wall,
             one_shot: self.policy.one_shot,
@@ -432,8 +431,8 @@ impl ClusterEngine {
             _ if !findings.is_empty() && findings.iter().all(unverifiable) => IncidentState::Unverifiable,
             _ => IncidentState::Open,
         };
-        let may_last = |key: &FindingKey| tracked.get(key).is_some_and(TrackedFinding::may_be_active);
-        poll.batch.records.extend(self.incidents.take_records(now.mono, self.policy.one_shot, state, may_last));
+        let may_be_active = |key: &FindingKey| tracked.get(key).is_some_and(TrackedFinding::may_be_active);
+        poll.batch.records.extend(self.incidents.take_records(now.mono, self.policy.one_shot, state, may_be_active));
     }
 
     /// Re-evaluates the route. Outputs a changed route, and records it if it is worth reporting.
@@ -453,8 +452,10 @@ impl ClusterEngine {
         let message = router.update(self.view(poll), vip_lost, &lost_nodes);
         let route = router.route().clone();
         self.router = router;
-        poll.batch.records.extend(message.map(|text| JournalRecord::Route { route: route.clone(), text }));
-        poll.output.route = (route != before).then_some(route);
+        if let Some(text) = message {
+            poll.batch.records.push(JournalRecord::Route { route: route.clone(), text });
+        }
+        poll.output.route = if route == before { None } else { Some(route) };
     }
 
     fn build_status(
@@ -466,17 +467,7 @@ impl ClusterEngine {
         let now = poll.now;
         let findings = self.status_findings(open, now);
         let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open.contains_key(key));
-        let transient = open.intermittent.iter().chain(absent).cloned().collect();
-        // An open finding is not listed a second time as unknown.
-        let unknown = |(key, tracked): (&FindingKey, &TrackedFinding)| {
-            let cause = tracked.unknown_reason().filter(|_| !open.contains_key(key))?;
-            Some(status::UnknownCondition {
-                key: key.clone(),
-                layer: tracked.rule.layer(),
-                class: tracked.rule.class,
-                reason: cause,
-            })
-        };
+        let flapping_absent = open.intermittent.iter().chain(absent).cloned().collect();
         // A flapping quorum does not count as lost.
         let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
             key.rule == diagnosis::ETCD_QUORUM_LOST && tracked.debouncer.open_since().is_some()
@@ -485,10 +476,10 @@ impl ClusterEngine {
         let status = ClusterStatus {
             now,
             findings,
-            flapping_absent: transient,
+            flapping_absent,
             shared_fault: None,
-            self_isolated: poll.elsewhere.network_checks > 0 && open.keys().any(|key| key.rule == isolated::RULE.name),
-            unknown: self.tracked.iter().filter_map(unknown).collect(),
+            self_isolated: poll.fleet.network_checks > 0 && open.keys().any(|key| key.rule == isolated::RULE.name),
+            unknown: self.unknown_conditions(open),
             incidents: self.incidents.open_incidents(),
             recent_outages: self.incidents.recent_outage_count(poll.now.mono),
             outage: None,
@@ -515,7 +506,7 @@ impl ClusterEngine {
                 modifies_node: run.playbook.class() != ActionClass::Harmless && !run.playbook.only_raises_cpu_share(),
             }),
             proposal: self.proposal_status(now),
-            restore_plan: quorum_lost.then(|| restoration::build_plan(&self.view(poll))).flatten(),
+            restore_plan: if quorum_lost { restoration::build_plan(&self.view(poll)) } else { None },
             harm: self.history.breaker.harm().cloned(),
             pauses: self.commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
             vip_holder: self.view(poll).vip_holder().cloned(),
@@ -528,6 +519,24 @@ impl ClusterEngine {
             changes: self.observed.store.changes.history(),
         };
         ClusterStatus { shared_fault: status.root_cause().and_then(|root| self.shared_fault(root, open)), ..status }
+    }
+
+    /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
+    fn unknown_conditions(&self, open: &FindingGraph) -> Vec<status::UnknownCondition> {
+        let mut conditions = Vec::new();
+        for (key, tracked) in self.tracked.iter() {
+            if let Some(reason) = tracked.unknown_reason()
+                && !open.contains_key(key)
+            {
+                conditions.push(status::UnknownCondition {
+                    key: key.clone(),
+                    layer: tracked.rule.layer(),
+                    class: tracked.rule.class,
+                    reason,
+                });
+            }
+        }
+        conditions
     }
 
     fn limit_usage(&self, now: ClockReading) -> Arc<[LimitUsage]> {
@@ -543,4 +552,14 @@ impl ClusterEngine {
         };
         limited.flat_map(uses).collect()
     }
+}
+
+/// Returns the earliest future time at which a blocker clears.
+fn next_unblock_time(evaluations: &[PlaybookEvaluation], now: MonotonicTime) -> Option<MonotonicTime> {
+    let blockers = evaluations.iter().flat_map(|evaluation| &evaluation.check_results.blockers);
+    let times = blockers.filter_map(|blocker| match blocker.unblock_condition {
+        UnblockCondition::At(time) if time > now => Some(time),
+        _ => None,
+    });
+    times.min()
 }

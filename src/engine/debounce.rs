@@ -82,10 +82,12 @@ impl Debouncer {
         }
         self.differs_since = None;
         if open {
-            (self.open_since, self.confirmed_since) = (None, None);
+            self.open_since = None;
+            self.confirmed_since = None;
             Some(DebounceTransition::Closed)
         } else {
-            (self.open_since, self.confirmed_since) = (Some(since), Some(since));
+            self.open_since = Some(since);
+            self.confirmed_since = Some(since);
             Some(DebounceTransition::Opened)
         }
     }

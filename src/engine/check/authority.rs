@@ -19,7 +19,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let allowed = check_operator_permission(ctx)?;
-    check_talos_role(ctx).map(|()| allowed)
+    check_talos_role(ctx)?;
+    Ok(allowed)
 }
 
 /// A request that Talos rejects would still count against the limits.
@@ -47,9 +48,8 @@ fn check_talos_role(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
 
 fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let block = |reason: ReasonMessage| CHECK.block(reason, UnblockCondition::OperatorChange);
-    if let Some((pause, unblock_condition)) =
-        ctx.pauses.iter().find(|(pause, _)| pause.blocks_from <= ctx.playbook.class())
-    {
+    let blocking_pause = ctx.pauses.iter().find(|(pause, _)| pause.blocks_from <= ctx.playbook.class());
+    if let Some((pause, unblock_condition)) = blocking_pause {
         let reason = match pause.kind {
             PauseKind::File => reason!(
                 "paused by the file `pause`: {reason}. To resume, delete that file in the journal folder",

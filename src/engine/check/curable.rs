@@ -105,8 +105,10 @@ fn causes_disk_io(action: &Action) -> bool {
 
 fn check_static_pods_written(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
-    let failed = pods_not_written::recent_controller_failure(&ctx.view, node).filter(|_| targets_apiserver_pod(ctx));
-    let Some((failure, ago)) = failed else { return Ok(()) };
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    let Some((failure, ago)) = pods_not_written::recent_controller_failure(&ctx.view, node) else { return Ok(()) };
     let reason = reason!(
         "Talos on {node} cannot write the static pods ({ago} ago: {said}). This repair would not help",
         node,
@@ -117,10 +119,10 @@ fn check_static_pods_written(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
 }
 
 fn check_pod_can_run(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
-    let view = &ctx.view;
-    let Some((problem, ago)) = view.pod_error(ctx.target_node).filter(|_| targets_apiserver_pod(ctx)) else {
+    if !targets_apiserver_pod(ctx) {
         return Ok(());
-    };
+    }
+    let Some((problem, ago)) = ctx.view.pod_error(ctx.target_node) else { return Ok(()) };
     let description = problem.kind.description();
     let message = &problem.message;
     CHECK.block(
@@ -156,7 +158,8 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
             && !is_prioritised(node)
     };
     // A starved machine may be too slow to report it. A value that needs a second sample proves nothing yet.
-    if let (Err(cause), false) = (host_starved::cpu_starvation(view, target_node), is_prioritised(target_node))
+    if let Err(cause) = host_starved::cpu_starvation(view, target_node)
+        && !is_prioritised(target_node)
         && !matches!(cause, UnknownReason::SingleSample(_))
         && view.settings.enabled_probes.contains(&ProbeKind::TalosMachine)
     {
@@ -167,8 +170,10 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let healthy_members = view.nodes().iter().filter(|node| view.is_etcd_serving(node) && !is_starved(node)).count();
     let starved_node = if is_starved(target_node) {
         Some(target_node)
+    } else if healthy_members < view.quorum() {
+        view.nodes().iter().find(|node| is_starved(node))
     } else {
-        view.nodes().iter().find(|node| healthy_members < view.quorum() && is_starved(node))
+        None
     };
     match starved_node {
         Some(node) => {
@@ -204,26 +209,27 @@ fn check_crash_not_persistent(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         }
         exit => exit.map_or(ExitCause::NoErrorLogged, |(exit, _)| exit.cause),
     };
-    // A restart that did not help before will not help now.
-    let failed = ctx.ledger.last_failure_age(view.cluster, node, playbook, ctx.now);
-    match failed.filter(|_| only_speeds_up_apiserver(ctx) && cause != ExitCause::Etcd && ctx.operator.is_none()) {
-        Some(ago) => CHECK.block(
-            reason!(
-                "{playbook} did not help on {node} {ago} ago, and the cause of the crash is unknown. Read the API server's log",
-                playbook,
-                node,
-                ago
-            ),
-            UnblockCondition::At(view.now + INEFFECTIVE_RUN_BACKOFF.saturating_sub(ago)),
-        ),
-        None => Ok(()),
+    if !only_speeds_up_apiserver(ctx) || cause == ExitCause::Etcd || ctx.operator.is_some() {
+        return Ok(());
     }
+    // A restart that did not help before will not help now.
+    let Some(ago) = ctx.ledger.last_failure_age(view.cluster, node, playbook, ctx.now) else { return Ok(()) };
+    let reason = reason!(
+        "{playbook} did not help on {node} {ago} ago, and the cause of the crash is unknown. Read the API server's log",
+        playbook,
+        node,
+        ago
+    );
+    CHECK.block(reason, UnblockCondition::At(view.now + INEFFECTIVE_RUN_BACKOFF.saturating_sub(ago)))
 }
 
 /// An API server that cannot use etcd fails again, however it is started.
 fn check_etcd_access(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
-    match ctx.view.store.etcd_access.last_failure_age(node, ctx.view.now).filter(|_| targets_apiserver_pod(ctx)) {
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    match ctx.view.store.etcd_access.last_failure_age(node, ctx.view.now) {
         Some(ago) => CHECK.block(
             reason!(
                 "the API server of {node} could not use etcd {ago} ago, although etcd worked. This repair would not help. Check its client certificate for etcd, and port 2379",
@@ -238,8 +244,11 @@ fn check_etcd_access(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
 
 /// An API server that cannot write exits during startup, so a running one would not come back.
 fn check_etcd_writable(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
     let alarms = [("NOSPACE", &no_space::RULE), ("CORRUPT", &corrupt::RULE)];
-    let raised = alarms.into_iter().find(|(alarm, _)| targets_apiserver_pod(ctx) && ctx.view.alarm(alarm).is_some());
+    let raised = alarms.into_iter().find(|(alarm, _)| ctx.view.alarm(alarm).is_some());
     let Some((alarm, rule)) = raised else { return Ok(()) };
     let reason = reason!("etcd refuses writes (alarm {alarm}), so no API server can start", alarm);
     CHECK.block(reason, UnblockCondition::FindingCloses(rule.name))
@@ -320,8 +329,12 @@ fn check_disks(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     if !all_nodes && !ctx.playbook.steps.iter().any(causes_disk_io) {
         return Ok(());
     }
-    let nodes = ctx.view.nodes().iter().filter(|node| all_nodes || *node == ctx.target_node);
-    nodes.into_iter().try_for_each(|node| check_node_disks(ctx, node))
+    for node in ctx.view.nodes() {
+        if all_nodes || node == ctx.target_node {
+            check_node_disks(ctx, node)?;
+        }
+    }
+    Ok(())
 }
 
 fn check_node_disks(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
@@ -347,9 +360,10 @@ fn check_node_disks(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Block
 fn check_unverified_disk_errors(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let reported =
         ctx.view.with_unverified_log(node, |view| view.failing_disk(node).map(|(error, ago)| (error.clone(), ago)));
-    let Some((error, ago)) = reported.filter(|(_, ago)| *ago < DISK_ERROR_TTL && ctx.operator.is_none()) else {
+    let Some((error, ago)) = reported else { return Ok(()) };
+    if ago >= DISK_ERROR_TTL || ctx.operator.is_some() {
         return Ok(());
-    };
+    }
     let reason = reason!(
         "a received log line says that the disk {device} of {node} has errors ({ago} ago: {line})",
         device = error.device,
@@ -368,10 +382,10 @@ fn check_no_vip_conflict(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         return Ok(());
     }
     match ctx.view.unexpected_vip_server() {
-        Some(UnexpectedVipServer { is_cluster_node: ours, description: is }) => {
-            let hint = if ours { "" } else { ". Find out which machine it is" };
+        Some(UnexpectedVipServer { is_cluster_node, description }) => {
+            let hint = if is_cluster_node { "" } else { ". Find out which machine it is" };
             CHECK.block(
-                reason!("{is}. This repair would not help{way_out}", is, way_out = hint),
+                reason!("{is}. This repair would not help{way_out}", is = description, way_out = hint),
                 ctx.wait_for_probe(ProbeKind::Vip),
             )
         }

@@ -50,8 +50,7 @@ pub(super) fn check_no_alarm(
     alarm: &str,
     finding: &'static str,
 ) -> Result<(), Blocker> {
-    ctx.view.alarm(alarm).map_or(Ok(()), |members| {
-        let reason = reason!("the {alarm} alarm of etcd names {members}", alarm, members);
-        check.block(reason, UnblockCondition::FindingCloses(finding))
-    })
+    let Some(members) = ctx.view.alarm(alarm) else { return Ok(()) };
+    let reason = reason!("the {alarm} alarm of etcd names {members}", alarm, members);
+    check.block(reason, UnblockCondition::FindingCloses(finding))
 }

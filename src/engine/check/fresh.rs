@@ -25,7 +25,10 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             }
             lookup @ (ProbeLookup::Missing | ProbeLookup::Stale(_)) => {
                 let cause = lookup.no_facts_reason(*kind);
-                let cause = target.node().map_or(cause.clone(), |node| cause.on_node(node));
+                let cause = match target.node() {
+                    Some(node) => cause.on_node(node),
+                    None => cause,
+                };
                 return CHECK.block(cause.into(), UnblockCondition::FreshProbe(*kind));
             }
         }

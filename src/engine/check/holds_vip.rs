@@ -22,15 +22,12 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let reason = match ctx.view.vip_holder() {
-        Some(holder) if holder == ctx.target_node => {
-            return Ok(reason!("{holder} holds the VIP", holder));
-        }
-        Some(holder) => {
-            let reason = reason!("{holder} holds the VIP, not {node}", holder, node = ctx.target_node);
-            return CHECK.block(reason, UnblockCondition::NotApplicable);
-        }
-        None => reason!("defib cannot tell which node holds the VIP"),
+    let Some(holder) = ctx.view.vip_holder() else {
+        return CHECK.block(reason!("defib cannot tell which node holds the VIP"), ctx.wait_for_probe(ProbeKind::Vip));
     };
-    CHECK.block(reason, ctx.wait_for_probe(ProbeKind::Vip))
+    if holder != ctx.target_node {
+        let reason = reason!("{holder} holds the VIP, not {node}", holder, node = ctx.target_node);
+        return CHECK.block(reason, UnblockCondition::NotApplicable);
+    }
+    Ok(reason!("{holder} holds the VIP", holder))
 }

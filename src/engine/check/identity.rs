@@ -54,27 +54,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         );
         return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    // A change to etcd's data involves every member.
-    let all_nodes = matches!(ctx.playbook.class(), ActionClass::Data | ActionClass::Erasing);
-    for node in view.nodes() {
-        let Ok(identity) = view.get::<MachineIdentity>(node) else { continue };
-        if !identity.matches_node(node) && (node == target_node || identity.matches_node(target_node) || all_nodes) {
-            let hint = if view.nodes().iter().any(|node| identity.matches_node(node)) {
-                "correct the nodes' addresses in defib.yaml. Two may be swapped"
-            } else {
-                "give the node the host name and the address of its machine in defib.yaml"
-            };
-            return CHECK.block(
-                reason!(
-                    "{machine} answers at the address of {node}; {way_out}",
-                    machine = identity.host_name,
-                    node,
-                    way_out = hint
-                ),
-                UnblockCondition::OperatorChange,
-            );
-        }
-    }
+    check_addresses_not_swapped(ctx)?;
     if ctx.playbook.uses_hypervisor()
         && let Ok(vm) = view.get::<VirtualMachine>(target_node)
         && vm.unverified
@@ -110,6 +90,34 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     Ok(reason!("{machine} answers at the address of {patient}", machine = identity.host_name, patient = target_node))
 }
 
+/// Checks that no node that the step involves has an address that leads to another machine.
+fn check_addresses_not_swapped(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    // A change to etcd's data involves every member.
+    let all_nodes = matches!(ctx.playbook.class(), ActionClass::Data | ActionClass::Erasing);
+    for node in view.nodes() {
+        let Ok(identity) = view.get::<MachineIdentity>(node) else { continue };
+        if !identity.matches_node(node) && (node == target_node || identity.matches_node(target_node) || all_nodes) {
+            let hint = if view.nodes().iter().any(|node| identity.matches_node(node)) {
+                "correct the nodes' addresses in defib.yaml. Two may be swapped"
+            } else {
+                "give the node the host name and the address of its machine in defib.yaml"
+            };
+            return CHECK.block(
+                reason!(
+                    "{machine} answers at the address of {node}; {way_out}",
+                    machine = identity.host_name,
+                    node,
+                    way_out = hint
+                ),
+                UnblockCondition::OperatorChange,
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Checks that the responding machine has the node's name and that nothing indicates a different machine.
 fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) -> Result<(), Blocker> {
     let view = &ctx.view;
@@ -130,8 +138,9 @@ fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) ->
         );
         return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    let member = view.get::<EtcdStatus>(target_node).ok().map(|status| status.member_id).filter(|id| *id != 0);
-    if let (Some(talos_id), Some(etcd_id)) = (identity.member_id, member)
+    if let Some(talos_id) = identity.member_id
+        && let Ok(&EtcdStatus { member_id: etcd_id, .. }) = view.get::<EtcdStatus>(target_node)
+        && etcd_id != 0
         && talos_id != etcd_id
     {
         let reason = reason!(

@@ -49,12 +49,11 @@ fn evaluate_running(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         let reason = reason!("`vip-provider` is not kube-vip, so this playbook does not apply");
         return RUNNING_CHECK.block(reason, UnblockCondition::NotApplicable);
     }
-    let mut kube_vip = node_containers(ctx, RUNNING_CHECK.name)?.iter().filter(is_kube_vip).peekable();
-    let absent = kube_vip.peek().is_none();
-    if kube_vip.any(|container| container.running) {
+    let kube_vip: Vec<&PodContainer> = node_containers(ctx, RUNNING_CHECK.name)?.iter().filter(is_kube_vip).collect();
+    if kube_vip.iter().any(|container| container.running) {
         return Ok(reason!("kube-vip runs on {node}", node));
     }
-    if absent {
+    if kube_vip.is_empty() {
         return RUNNING_CHECK.block(
             reason!("{node} has no kube-vip, so this playbook does not apply", node),
             UnblockCondition::NotApplicable,

@@ -50,8 +50,8 @@ pub(super) fn confirm_member_lost(
         reports.push((status, list));
     }
     let member_ids = |list: &EtcdMembers| list.members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
-    let listed =
-        reports.first().map(|(_, list)| member_ids(list)).ok_or_else(|| reason!("etcd has no other member"))?;
+    let Some((_, first_list)) = reports.first() else { return Err(reason!("etcd has no other member")) };
+    let listed = member_ids(first_list);
     if reports.iter().any(|(_, list)| member_ids(list) != listed) {
         return Err(reason!("the other members of etcd list different members"));
     }

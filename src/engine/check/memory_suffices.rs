@@ -37,30 +37,30 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let node = ctx.target_node;
     let playbook = &ctx.playbook.name;
-    let last_run_ago =
-        ctx.ledger.last_run_age(view.cluster, node, playbook, ctx.now).filter(|ago| *ago < AFTER_RUN_WINDOW);
-    let kills = memory::relevant_oom_kills(view, node);
-    let vital_kills = |within: Duration| -> Vec<(&OomKill, Duration)> {
-        kills
-            .iter()
-            .flatten()
-            .filter(|(kill, ago)| memory::is_critical_process(kill) && *ago < within)
-            .copied()
-            .collect()
+    let last_run_ago = match ctx.ledger.last_run_age(view.cluster, node, playbook, ctx.now) {
+        Some(ago) if ago < AFTER_RUN_WINDOW => Some(ago),
+        _ => None,
     };
-    let since_run = last_run_ago.map(vital_kills).unwrap_or_default();
-    let recent = vital_kills(RECENT_WINDOW);
-    if let Some(revived) = last_run_ago.filter(|_| since_run.len() >= KILL_THRESHOLD) {
+    let kills = memory::relevant_oom_kills(view, node);
+    let critical_kills = |within: Duration| -> Vec<(&OomKill, Duration)> {
+        let Some(kills) = &kills else { return Vec::new() };
+        kills.iter().filter(|(kill, ago)| memory::is_critical_process(kill) && *ago < within).copied().collect()
+    };
+    let since_run = last_run_ago.map(critical_kills).unwrap_or_default();
+    let recent = critical_kills(RECENT_WINDOW);
+    if let Some(run_ago) = last_run_ago
+        && since_run.len() >= KILL_THRESHOLD
+    {
         let reason = reason!(
             "{process} was OOM-killed {times} times since {playbook} ran {revived} ago{size}. {advice}",
             process = killed_processes(&since_run),
             times = since_run.len(),
             playbook,
-            revived,
+            revived = run_ago,
             size = size_suffix(&since_run),
             advice = memory_advice(ctx, &since_run)
         );
-        return CHECK.block(reason, UnblockCondition::At(view.now + (AFTER_RUN_WINDOW - revived)));
+        return CHECK.block(reason, UnblockCondition::At(view.now + (AFTER_RUN_WINDOW - run_ago)));
     }
     if let Some((_, ago)) = recent.iter().rev().nth(KILL_THRESHOLD - 1) {
         let reason = reason!(
@@ -102,8 +102,10 @@ fn killed_processes(kills: &[(&OomKill, Duration)]) -> String {
 
 /// Formats the RSS of the last killed process as a sentence suffix.
 fn size_suffix(kills: &[(&OomKill, Duration)]) -> String {
-    let last = kills.last().map(|(kill, _)| kill.rss_bytes).filter(|bytes| *bytes > 0);
-    last.map_or_else(String::new, |bytes| format!(", last at {} MiB", bytes / MIB))
+    match kills.last() {
+        Some((kill, _)) if kill.rss_bytes > 0 => format!(", last at {} MiB", kill.rss_bytes / MIB),
+        _ => String::new(),
+    }
 }
 
 fn memory_advice(ctx: &CheckContext<'_>, kills: &[(&OomKill, Duration)]) -> String {

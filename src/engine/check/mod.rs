@@ -87,7 +87,7 @@ impl GuardSet {
     /// only in recordings from a version that had neither that probe nor its guard.
     pub fn of_recording(sources: &BTreeSet<ProbeKind>) -> GuardSet {
         let is_legacy = sources.contains(&ProbeKind::TalosServices) && !sources.contains(&ProbeKind::TalosIdentity);
-        GuardSet { disabled: is_legacy.then_some(identity::CHECK.name) }
+        if is_legacy { GuardSet { disabled: Some(identity::CHECK.name) } } else { GuardSet::default() }
     }
 
     pub fn disabled_guard(self) -> Option<&'static str> {
@@ -222,12 +222,8 @@ impl CheckContext<'_> {
     /// Returns every check with its duration argument: the guards, then the playbook's requirements.
     pub fn checks(&self) -> impl Iterator<Item = (&'static SafetyCheck, Duration)> + use<'_> {
         let guards = self.guards.enabled().map(|guard| (guard, Duration::ZERO));
-        guards.chain(
-            self.playbook
-                .requirements
-                .iter()
-                .map(|requirement| (requirement.check, requirement.duration.unwrap_or_default())),
-        )
+        let requirements = self.playbook.requirements.iter();
+        guards.chain(requirements.map(|requirement| (requirement.check, requirement.duration.unwrap_or_default())))
     }
 
     /// Returns the probes that must be fresh: those of the finding and of every guard and requirement.

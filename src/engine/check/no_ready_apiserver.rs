@@ -2,7 +2,8 @@
 //! recovers by itself.
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
-use crate::observation::{ProbeData, ProbeKind, ProbeTarget, VipStatus};
+use crate::diagnosis::apiserver::is_vip_ready;
+use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
 use crate::view::ProbeLookup;
 
@@ -23,9 +24,7 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
-    if let Some(ProbeData::Vip(VipStatus { ready: true, .. })) =
-        view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip).facts()
-    {
+    if is_vip_ready(view) {
         let reason = reason!("other API servers work, and this playbook runs only if none does");
         return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
@@ -55,10 +54,14 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             );
             return CHECK.block(reason, unblock_condition);
         }
-        if let (Some(cause), false) = (lookup.unknown_reason(PROBE), matches!(lookup, ProbeLookup::NotConfigured)) {
+        if let Some(cause) = lookup.unknown_reason(PROBE)
+            && !matches!(lookup, ProbeLookup::NotConfigured)
+        {
             return CHECK.block(reason!("{node}: {why}", node, why = cause), UnblockCondition::FreshProbe(PROBE));
         }
-        if let Some(failure) = lookup.failure().filter(|failure| failure.is_inconclusive()) {
+        if let Some(failure) = lookup.failure()
+            && failure.is_inconclusive()
+        {
             let reason = reason!(
                 "{node}'s API server answers, but defib cannot tell whether it is ready: {failure}",
                 node,

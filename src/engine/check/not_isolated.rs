@@ -34,9 +34,9 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if view.fleet.any_responds {
         return Ok(reason!("a network check address or another cluster answers"));
     }
-    match count_responses(view) {
-        0 => {}
-        responses => return Ok(reason!("{answers} probes are answered", answers = responses)),
+    let responses = count_responses(view);
+    if responses > 0 {
+        return Ok(reason!("{answers} probes are answered", answers = responses));
     }
     let reason = match view.fleet.network_checks {
         0 => reason!("nothing answers defib. Its own network is probably down"),

@@ -25,7 +25,9 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     // Wait longer after a step that takes a machine down.
     for (class, wait) in [(ActionClass::Service, wait), (ActionClass::Data, wait.max(UNVERIFIED_STEP_WAIT))] {
         let unverified = ctx.ledger.unverified_step_age(ctx.view.cluster, class, repaired_run, ctx.now);
-        if let Some(age) = unverified.filter(|age| *age < wait) {
+        if let Some(age) = unverified
+            && age < wait
+        {
             let reason = reason!("defib restarted during a repair {age} ago and does not know its result", age);
             return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (wait - age)));
         }
@@ -35,11 +37,13 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         let reason = reason!("a repair takes a node of another cluster down");
         return CHECK.block(reason, UnblockCondition::RunEnds);
     }
-    // A run that completes an interrupted run also ends that run.
-    match ctx.other_run.filter(|run| repaired_run != Some(run.id)) {
-        None => Ok(reason!("no other repair is running")),
-        Some(OtherRun { id, playbook, node }) => CHECK
-            .block(reason!("{playbook} is running on {node} ({id})", playbook, node, id), UnblockCondition::RunEnds),
+    match ctx.other_run {
+        // A run that completes an interrupted run also ends that run.
+        Some(OtherRun { id, playbook, node }) if repaired_run != Some(id) => {
+            let reason = reason!("{playbook} is running on {node} ({id})", playbook, node, id);
+            CHECK.block(reason, UnblockCondition::RunEnds)
+        }
+        _ => Ok(reason!("no other repair is running")),
     }
 }
 

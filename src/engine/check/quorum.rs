@@ -58,6 +58,29 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.only_raises_cpu_share() {
         return Ok(reason!("it gives the VM more CPU time, and stops no member"));
     }
+    check_single_cluster(ctx)?;
+    let view = &ctx.view;
+    let configured = view.voter_count();
+    let serving = view.nodes().iter().filter(|node| view.is_etcd_serving(node)).count();
+    if let Some(evidence) = prove_member_stopped(ctx, serving)? {
+        return Ok(evidence);
+    }
+    // One successful read proves a majority, whatever the other members return.
+    if serving == 0 {
+        return block_without_quorum(ctx);
+    }
+    if !ctx.playbook.steps.iter().any(Action::takes_etcd_down) {
+        return Ok(reason!(
+            "{serving} of {configured} voters answer reads, and this repair stops no member",
+            serving,
+            configured
+        ));
+    }
+    check_quorum_without_target(ctx, serving)
+}
+
+/// Checks that all members report the same cluster ID.
+fn check_single_cluster(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let statuses =
         view.nodes().iter().filter_map(|node| view.get::<EtcdStatus>(node).ok()).map(|status| status.cluster_id);
@@ -72,13 +95,18 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             UnblockCondition::OperatorChange,
         );
     }
-    let configured = view.voter_count();
-    let serving = view.nodes().iter().filter(|node| view.is_etcd_serving(node)).count();
+    Ok(())
+}
+
+/// Returns the evidence that the target node's member does not run, if there is any. Blocks if no member is serving
+/// and a closed port is the only evidence.
+fn prove_member_stopped(ctx: &CheckContext<'_>, serving: usize) -> Result<Option<ReasonMessage>, Blocker> {
+    let view = &ctx.view;
     let status = view.lookup_node(ctx.target_node, ProbeKind::EtcdStatus);
     if status.failure().is_some_and(|failure| failure.proves_process_down()) {
         let etcd = view.get::<TalosServices>(ctx.target_node).ok().and_then(|services| services.service("etcd"));
         if etcd.is_some_and(|etcd| !etcd.is_running()) {
-            return Ok(reason!("etcd on {node} does not run anyway", node = ctx.target_node));
+            return Ok(Some(reason!("etcd on {node} does not run anyway", node = ctx.target_node)));
         }
         if serving == 0 {
             let caveat = if etcd.is_some() {
@@ -99,32 +127,30 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         && !status.is_alive()
         && !view.is_etcd_serving(ctx.target_node)
     {
-        return Ok(reason!(
+        return Ok(Some(reason!(
             "etcd on {node} does not run anyway: {host} reports the VM as {state}",
             node = ctx.target_node,
             host = vm.host,
             state = vm.state.to_string()
-        ));
+        )));
     }
-    // One successful read proves a majority, whatever the other members return.
-    if serving == 0 {
-        // A member whose response defib cannot read may still serve other clients.
-        if let Some(cause) =
-            voter_state::tally_voters(view).filter(|count| !count.too_few).and_then(|count| count.unknown_reason)
-        {
-            let reason = reason!("defib cannot tell whether etcd has quorum: {why}", why = cause);
-            return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::EtcdReadLinearizable));
-        }
-        let reason = reason!("etcd has no quorum, and this repair may only run with one");
-        return CHECK.block(reason, UnblockCondition::FindingCloses(quorum_lost::RULE.name));
+    Ok(None)
+}
+
+/// Blocks because no member is serving: quorum is either lost or unknown.
+fn block_without_quorum(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    // A member whose response defib cannot read may still serve other clients.
+    if let Some(cause) = voter_state::unknown_quorum_reason(&ctx.view) {
+        let reason = reason!("defib cannot tell whether etcd has quorum: {why}", why = cause);
+        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::EtcdReadLinearizable));
     }
-    if !takes_down {
-        return Ok(reason!(
-            "{serving} of {configured} voters answer reads, and this repair stops no member",
-            serving,
-            configured
-        ));
-    }
+    let reason = reason!("etcd has no quorum, and this repair may only run with one");
+    CHECK.block(reason, UnblockCondition::FindingCloses(quorum_lost::RULE.name))
+}
+
+/// Checks that a majority of the voters still serves once the target node's member is down.
+fn check_quorum_without_target(ctx: &CheckContext<'_>, serving: usize) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
     let (voters, note) = match count_voters(ctx)? {
         VoterCount::Listed(voters) => (voters, ""),
         VoterCount::Configured(voters) => (voters, " (defib does not check etcd's member list)"),
@@ -134,10 +160,12 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if remaining < quorum {
         // Even if all others serve, they are too few: the cluster is small, or has members that are not configured.
         let never_enough = view.nodes().len().saturating_sub(1) < quorum;
-        let hint = match never_enough {
-            false => "bring back the missing voter first",
-            true if voters > view.nodes().len() => "bring back or remove the voters that defib.yaml does not name",
-            true => "so small a cluster cannot spare one",
+        let hint = if !never_enough {
+            "bring back the missing voter first"
+        } else if voters > view.nodes().len() {
+            "bring back or remove the voters that defib.yaml does not name"
+        } else {
+            "so small a cluster cannot spare one"
         };
         let reason = match voters {
             1 => reason!("{node} is the only etcd member, so defib never takes it down", node = ctx.target_node),
@@ -171,9 +199,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 /// Counts all voters, including dead and unconfigured ones. Blocks if the member list is not settled.
 fn count_voters(ctx: &CheckContext<'_>) -> Result<VoterCount, Blocker> {
     let view = &ctx.view;
-    if let Some(learner) =
-        view.nodes().iter().find(|node| view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner))
-    {
+    let learner_node = view.nodes().iter().find(|node| view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner));
+    if let Some(learner) = learner_node {
         return CHECK
             .block(reason!("{learner} is still joining etcd (learner)", learner), UnblockCondition::NodeStateChange);
     }

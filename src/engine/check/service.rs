@@ -35,32 +35,40 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("it takes down neither an API server nor the VIP"));
     }
     let view = &ctx.view;
-    let is_ready = |node: &&crate::observation::NodeName| view.is_apiserver_ready(node);
-    let peer = view.nodes().iter().filter(|node| *node != ctx.target_node).find(is_ready);
-    if let Some(peer) = peer {
+    let ready_peer = view.nodes().iter().find(|node| *node != ctx.target_node && view.is_apiserver_ready(node));
+    if let Some(peer) = ready_peer {
         return Ok(reason!("{other}'s API server is ready and can take over", other = peer));
     }
-    let lookup = view.lookup_node(ctx.target_node, ProbeKind::Apiserver);
     if ctx.playbook.steps.iter().any(Action::takes_apiserver_down) {
-        if view.is_apiserver_ready(ctx.target_node) {
-            return CHECK.block(
-                reason!("{node} has the only ready API server", node = ctx.target_node),
-                UnblockCondition::NodeStateChange,
-            );
-        }
-        if let (Some(cause), false) =
-            (unknown_cause(lookup, ProbeKind::Apiserver), matches!(lookup, ProbeLookup::NotConfigured))
-        {
-            return CHECK.block(
-                reason!(
-                    "defib cannot tell whether {node}'s API server works: {why}",
-                    node = ctx.target_node,
-                    why = cause
-                ),
-                ctx.wait_for_probe(ProbeKind::Apiserver),
-            );
-        }
+        check_apiserver_not_serving(ctx)?;
     }
+    check_vip_not_lost(ctx)
+}
+
+/// Checks that the target node's API server is known not to be ready, given that no other is.
+fn check_apiserver_not_serving(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let lookup = view.lookup_node(ctx.target_node, ProbeKind::Apiserver);
+    if view.is_apiserver_ready(ctx.target_node) {
+        return CHECK.block(
+            reason!("{node} has the only ready API server", node = ctx.target_node),
+            UnblockCondition::NodeStateChange,
+        );
+    }
+    if let Some(cause) = unknown_cause(lookup, ProbeKind::Apiserver)
+        && !matches!(lookup, ProbeLookup::NotConfigured)
+    {
+        return CHECK.block(
+            reason!("defib cannot tell whether {node}'s API server works: {why}", node = ctx.target_node, why = cause),
+            ctx.wait_for_probe(ProbeKind::Apiserver),
+        );
+    }
+    Ok(())
+}
+
+/// Checks that the target node does not hold a working VIP, given that no other node can take it over.
+fn check_vip_not_lost(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
     let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     if let Some(ProbeData::Vip(VipStatus { ready: true, certificate_sha256: vip_certificate, .. })) = lookup.facts() {
         let has_vip_certificate = |node: &&crate::observation::NodeName| {
@@ -101,5 +109,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 /// other clients.
 fn unknown_cause(lookup: ProbeLookup<'_>, probe: ProbeKind) -> Option<UnknownReason> {
     let is_unreadable = lookup.failure().is_some_and(ProbeFailure::is_inconclusive);
-    lookup.unknown_reason(probe).or_else(|| is_unreadable.then(|| lookup.no_facts_reason(probe)))
+    match lookup.unknown_reason(probe) {
+        None if is_unreadable => Some(lookup.no_facts_reason(probe)),
+        cause => cause,
+    }
 }

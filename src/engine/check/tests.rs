@@ -59,10 +59,10 @@ fn with_cp2_context<T>(store: &ObservationStore, f: impl FnOnce(&CheckContext<'_
     with_context(store, FleetContext::default(), &sources, f)
 }
 
-/// Like `with_cp2_context`, with the given `elsewhere` and only these probe kinds.
+/// Like `with_cp2_context`, with the given `fleet` and only these probe kinds.
 fn with_context<T>(
     store: &ObservationStore,
-    elsewhere: FleetContext,
+    fleet: FleetContext,
     sources: &[ProbeKind],
     f: impl FnOnce(&CheckContext<'_>) -> T,
 ) -> T {
@@ -83,7 +83,7 @@ fn with_context<T>(
             settings: &settings,
             store,
             ledger: &ledger,
-            fleet: elsewhere,
+            fleet,
             now: now.mono,
             wall: now.wall,
             one_shot: false,
@@ -344,8 +344,8 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
         unreachable.iter().for_each(|node| store.observe(observation(node, ProbeKind::Apiserver, timeout())));
         let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { timeout() }));
-        let elsewhere = FleetContext { any_responds: true, ..FleetContext::default() };
-        with_context(&store, elsewhere, &ProbeKind::ALL, |ctx| run_check(&not_isolated::CHECK, ctx))
+        let fleet = FleetContext { any_responds: true, ..FleetContext::default() };
+        with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&not_isolated::CHECK, ctx))
     };
     let connected = Ok("a network check address or another cluster answers".to_owned());
     assert_eq!(evaluate(&[], true), connected);
@@ -358,9 +358,9 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
 
 #[test]
 fn a_machine_waits_for_a_disruptive_run_in_another_cluster_and_a_service_does_not() {
-    let elsewhere = FleetContext { disruption_in_progress: true, ..FleetContext::default() };
+    let fleet = FleetContext { disruption_in_progress: true, ..FleetContext::default() };
     let evaluate = |steps: Option<Vec<Action>>| {
-        with_context(&ObservationStore::default(), elsewhere, &ProbeKind::ALL, |ctx| {
+        with_context(&ObservationStore::default(), fleet, &ProbeKind::ALL, |ctx| {
             let playbook = Playbook { steps: steps.unwrap_or(ctx.playbook.steps.clone()), ..ctx.playbook.clone() };
             run_check(&one_at_a_time::CHECK, &CheckContext { playbook: &playbook, ..*ctx })
         })
@@ -499,7 +499,8 @@ fn member_with_an_id_its_peers_do_not_list_is_not_lost() {
             if let ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)) = &mut status.outcome {
                 status.errors = vec!["memberID:2 alarm:CORRUPT ".to_owned()];
             }
-            (member_list.kind, member_list.outcome) = (ProbeKind::EtcdMembers, ProbeOutcome::Healthy(list));
+            member_list.kind = ProbeKind::EtcdMembers;
+            member_list.outcome = ProbeOutcome::Healthy(list);
             [status, member_list].into_iter().for_each(|item| store.observe(item));
         }
         if let Some(member_id) = reported_id {

@@ -72,12 +72,12 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.is_manual_only()
         && let Ok(lost) = confirm_member_lost(view, target_node)
     {
-        return match (probe_view(ctx).or_else(|_| talos_view(ctx)), view.get::<EtcdStatus>(target_node).ok()) {
-            (_, Some(_)) => {
-                Ok(reason!("{lost}; defib compares the data of all members before it changes anything", lost))
-            }
-            (Ok(failures), None) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
-            (Err(inconclusive), None) => block(reason!(
+        if view.get::<EtcdStatus>(target_node).is_ok() {
+            return Ok(reason!("{lost}; defib compares the data of all members before it changes anything", lost));
+        }
+        return match probe_view(ctx).or_else(|_| talos_view(ctx)) {
+            Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
+            Err(inconclusive) => block(reason!(
                 "taking {patient} down needs two independent signs of failure, and there is one: {lost}. Other sources: {not}",
                 patient = target_node,
                 lost,
@@ -85,21 +85,18 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             )),
         };
     }
-    let peers = || view.nodes().iter().filter(|node| *node != target_node);
-    let follows_target = |peer: &&NodeName| {
-        let target_id = view.store.membership.member_id(target_node);
-        let peer_status = view.get::<EtcdStatus>(peer).ok();
-        target_id.is_some_and(|id| peer_status.is_some_and(|status| status.leader == id))
-    };
-    if peers().any(|peer| view.is_etcd_serving(peer) && follows_target(&peer)) {
+    if is_working_leader(ctx) {
         let reason = reason!("{patient} is the working etcd leader, so it is not taken down", patient = target_node);
         return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
-    let views = [probe_view(ctx), talos_view(ctx), peer_view(ctx)].into_iter().chain(hypervisor_view(ctx));
+    let mut verdicts = vec![probe_view(ctx), talos_view(ctx), peer_view(ctx)];
+    if let Some(verdict) = hypervisor_view(ctx) {
+        verdicts.push(verdict);
+    }
     let mut failures = Vec::new();
     let mut inconclusive = Vec::new();
-    for view in views {
-        match view {
+    for verdict in verdicts {
+        match verdict {
             Ok(reason) => failures.push(reason),
             Err(reason) => inconclusive.push(reason),
         }
@@ -117,12 +114,23 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     ))
 }
 
+/// Whether a serving peer follows the target node's member as its leader.
+fn is_working_leader(ctx: &CheckContext<'_>) -> bool {
+    let view = &ctx.view;
+    let Some(target_id) = view.store.membership.member_id(ctx.target_node) else { return false };
+    let follows_target = |peer: &NodeName| view.get::<EtcdStatus>(peer).is_ok_and(|status| status.leader == target_id);
+    view.nodes().iter().any(|node| node != ctx.target_node && view.is_etcd_serving(node) && follows_target(node))
+}
+
 fn check_vip_holder_is_gone(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let for_vip = ctx.playbook.trigger.finding.layer() == StackLayer::Vip
         && !ctx.playbook.is_read_only()
         && ctx.operator.is_none();
-    let Some((holder, _)) = unresponsive_holder(view).filter(|_| for_vip) else { return Ok(()) };
+    if !for_vip {
+        return Ok(());
+    }
+    let Some((holder, _)) = unresponsive_holder(view) else { return Ok(()) };
     let lease_stopped = |node| view.get::<NodeLeases>(node).is_ok_and(|leases| leases.names.contains(holder));
     if view.nodes().iter().any(lease_stopped)
         || peer_view(&CheckContext { target_node: holder, ..*ctx }).is_ok()
@@ -149,24 +157,26 @@ fn probe_view(ctx: &CheckContext<'_>) -> ViewVerdict {
     let target_node = ctx.target_node;
     // A linearizable read fails on all members at once when quorum is lost. It counts against this member only if
     // another member is serving.
-    let another_serves = || view.nodes().iter().any(|node| node != target_node && view.is_etcd_serving(node));
-    let kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::Apiserver];
-    // etcd status relayed by Talos belongs to the Talos view.
-    let is_direct = |kind: &ProbeKind| !view.lookup_node(target_node, *kind).is_via_talos();
-    let kinds = kinds.into_iter().filter(is_direct);
-    for kind in kinds.filter(|kind| *kind != ProbeKind::EtcdReadLinearizable || another_serves()) {
-        match view.lookup_node(target_node, kind).failure() {
-            // A rejected certificate or request may be defib's fault. A response in another protocol does not come from
-            // the node's process.
-            None => {}
-            Some(failure) if failure.is_inconclusive() => {}
-            Some(failure) => {
-                return Ok(reason!(
-                    "defib's probe {probe} fails ({failure})",
-                    probe = kind.name(),
-                    failure = failure.to_string()
-                ));
-            }
+    let another_serves = view.nodes().iter().any(|node| node != target_node && view.is_etcd_serving(node));
+    for kind in [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::Apiserver] {
+        if kind == ProbeKind::EtcdReadLinearizable && !another_serves {
+            continue;
+        }
+        let lookup = view.lookup_node(target_node, kind);
+        // etcd status relayed by Talos belongs to the Talos view.
+        if lookup.is_via_talos() {
+            continue;
+        }
+        // A rejected certificate or request may be defib's fault. A response in another protocol does not come from the
+        // node's process.
+        if let Some(failure) = lookup.failure()
+            && !failure.is_inconclusive()
+        {
+            return Ok(reason!(
+                "defib's probe {probe} fails ({failure})",
+                probe = kind.name(),
+                failure = failure.to_string()
+            ));
         }
     }
     Err(reason!("defib's probes succeed"))

@@ -45,18 +45,14 @@ const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 const MEMBERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let services = (ctx.probe_target(), ProbeKind::TalosServices);
-    // Do not delay a repair for a management cluster that is already unresponsive.
-    let cluster_api_probe =
-        |node: &NodeName| cluster_api_responds(ctx, node).then(|| (ctx.view.node_target(node), ProbeKind::ClusterApi));
     match ctx.playbook.class() {
         ActionClass::Harmless => Vec::new(),
         _ if ctx.playbook.only_raises_cpu_share() => vec![(ctx.probe_target(), ProbeKind::HypervisorVm)],
-        ActionClass::Service => {
-            let target_probes =
-                [services, (ctx.probe_target(), ProbeKind::HypervisorVm), (ctx.probe_target(), ProbeKind::TalosStage)];
-            target_probes.into_iter().chain(cluster_api_probe(ctx.target_node)).collect()
-        }
+        ActionClass::Service => node_probes(
+            ctx,
+            ctx.target_node,
+            &[ProbeKind::TalosServices, ProbeKind::HypervisorVm, ProbeKind::TalosStage],
+        ),
         ActionClass::Data | ActionClass::Disruptive | ActionClass::Erasing => {
             let kinds = [
                 ProbeKind::TalosServices,
@@ -65,11 +61,19 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
                 ProbeKind::HypervisorVm,
                 ProbeKind::TalosStage,
             ];
-            let node_probes =
-                |node| kinds.map(|kind| (ctx.view.node_target(node), kind)).into_iter().chain(cluster_api_probe(node));
-            ctx.view.nodes().iter().flat_map(node_probes).collect()
+            ctx.view.nodes().iter().flat_map(|node| node_probes(ctx, node, &kinds)).collect()
         }
     }
+}
+
+/// Returns the given probes of one node, and its Cluster API probe.
+fn node_probes(ctx: &CheckContext<'_>, node: &NodeName, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
+    let mut probes: Vec<_> = kinds.iter().map(|kind| (ctx.view.node_target(node), *kind)).collect();
+    // Do not delay a repair for a management cluster that is already unresponsive.
+    if cluster_api_responds(ctx, node) {
+        probes.push((ctx.view.node_target(node), ProbeKind::ClusterApi));
+    }
+    probes
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -85,9 +89,6 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     check_cluster_api(ctx, target_node)?;
     let lookup = view.lookup_node(target_node, ProbeKind::TalosServices);
-    let kinds = [ProbeKind::TalosServices, ProbeKind::TalosStage].into_iter();
-    let kinds = kinds.filter(|kind| !view.settings.enabled_probes.contains(kind));
-    let mut unchecked: Vec<&str> = kinds.map(|kind| kind.noun()).collect();
     let disruptive = class >= ActionClass::Disruptive;
     // A VM that the hypervisor reports as halted or spinning cannot respond.
     let is_frozen = disruptive && view.vm_health_problem(target_node).is_some();
@@ -101,14 +102,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let all_nodes = class >= ActionClass::Data;
     let machines: Vec<&NodeName> = view.nodes().iter().filter(|node| all_nodes || *node == target_node).collect();
     for node in &machines {
-        let services =
-            view.get::<TalosServices>(node).ok().map(|services| services.services.as_slice()).unwrap_or_default();
-        if let Some(service) = services
-            .iter()
-            .find(|service| TRANSITIONAL_STATES.contains(&service.state.as_str()) && !service.has_crashed())
-        {
-            return CHECK.block(describe_transition(node, service), UnblockCondition::NodeStateChange);
-        }
+        check_no_service_transition(ctx, node)?;
     }
     for node in &machines {
         check_no_maintenance(ctx, node, is_frozen)?;
@@ -118,40 +112,57 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             vm_undisturbed::check_vm_undisturbed(ctx, node)?;
         }
     }
+    let mut kinds = vec![ProbeKind::TalosServices, ProbeKind::TalosStage];
     if all_nodes {
-        for node in &machines {
-            if let Some(uptime) = view.uptime(node).filter(|uptime| *uptime < BOOT_GRACE_PERIOD) {
-                let reason =
-                    reason!("{node} booted {up} ago; defib waits {wait}", node, up = uptime, wait = BOOT_GRACE_PERIOD);
-                return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (BOOT_GRACE_PERIOD - uptime)));
-            }
-        }
-        if let Some(age) =
-            view.store.membership.changed_at().map(|at| view.now.since(at)).filter(|age| *age < MEMBERSHIP_GRACE_PERIOD)
-        {
-            let reason = reason!(
-                "etcd's member list changed {age} ago; defib waits {wait}",
-                age,
-                wait = MEMBERSHIP_GRACE_PERIOD
-            );
-            return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (MEMBERSHIP_GRACE_PERIOD - age)));
-        }
-        for kind in [ProbeKind::TalosMachine, ProbeKind::EtcdMembers] {
-            if !view.settings.enabled_probes.contains(&kind) {
-                unchecked.push(kind.noun());
-            }
+        check_cluster_settled(ctx)?;
+        kinds.extend([ProbeKind::TalosMachine, ProbeKind::EtcdMembers]);
+    }
+    kinds.retain(|kind| !view.settings.enabled_probes.contains(kind));
+    let probes = kinds.into_iter().map(|kind| kind.noun()).collect::<Vec<&str>>().join(", ");
+    let scope = if all_nodes { "anywhere".to_owned() } else { format!("on {target_node}") };
+    if probes.is_empty() {
+        return Ok(reason!("no maintenance is under way {place}", place = scope));
+    }
+    Ok(reason!("no maintenance is under way {place} (defib does not check {probes})", place = scope, probes))
+}
+
+/// Checks that no Talos service on the node is starting or stopping.
+fn check_no_service_transition(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
+    let Ok(talos) = ctx.view.get::<TalosServices>(node) else { return Ok(()) };
+    for service in &talos.services {
+        if TRANSITIONAL_STATES.contains(&service.state.as_str()) && !service.has_crashed() {
+            return CHECK.block(describe_transition(node, service), UnblockCondition::NodeStateChange);
         }
     }
-    let scope = if all_nodes { "anywhere".to_owned() } else { format!("on {target_node}") };
-    Ok(match unchecked.join(", ") {
-        none if none.is_empty() => reason!("no maintenance is under way {place}", place = scope),
-        probes => reason!("no maintenance is under way {place} (defib does not check {probes})", place = scope, probes),
-    })
+    Ok(())
+}
+
+/// Checks that no machine has booted recently, and that etcd's member list has not changed recently.
+fn check_cluster_settled(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    for node in view.nodes() {
+        if let Some(uptime) = view.uptime(node)
+            && uptime < BOOT_GRACE_PERIOD
+        {
+            let reason =
+                reason!("{node} booted {up} ago; defib waits {wait}", node, up = uptime, wait = BOOT_GRACE_PERIOD);
+            return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (BOOT_GRACE_PERIOD - uptime)));
+        }
+    }
+    let Some(changed_at) = view.store.membership.changed_at() else { return Ok(()) };
+    let age = view.now.since(changed_at);
+    if age < MEMBERSHIP_GRACE_PERIOD {
+        let reason =
+            reason!("etcd's member list changed {age} ago; defib waits {wait}", age, wait = MEMBERSHIP_GRACE_PERIOD);
+        return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (MEMBERSHIP_GRACE_PERIOD - age)));
+    }
+    Ok(())
 }
 
 /// Describes a service's transition, including the Talos state name.
 fn describe_transition(node: &NodeName, service: &TalosService) -> ReasonMessage {
-    let (service, state) = (&service.id, &service.state);
+    let state = &service.state;
+    let service = &service.id;
     match state.as_str() {
         "Stopping" => reason!("{service} on {node} is stopping (Talos state: {state})", service, node, state),
         _ => reason!("{service} on {node} is starting (Talos state: {state})", service, node, state),

@@ -97,7 +97,9 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
     let view = &ctx.view;
     let target_node = ctx.target_node;
     let format_percent = |percent: f64| format!("{percent:.0}");
-    if let Some(pressure) = vm.cpu_pressure().filter(|pressure| *pressure >= view.threshold(&PRESSURE_CLEAR_BELOW)) {
+    if let Some(pressure) = vm.cpu_pressure()
+        && pressure >= view.threshold(&PRESSURE_CLEAR_BELOW)
+    {
         let reason = reason!(
             "the VM of {patient} waits for a CPU {pressure} % of the time, so it may only be starved",
             patient = target_node,

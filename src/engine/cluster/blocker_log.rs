@@ -63,8 +63,8 @@ fn blocker_record(
         node: node.clone(),
         check,
         raised: blocker.is_some(),
-        text: blocker.map_or_else(String::new, |blocker| blocker.reason.to_string()),
-        unblock_condition: blocker.map_or_else(String::new, |blocker| blocker.unblock_condition.describe(now)),
+        text: blocker.map(|blocker| blocker.reason.to_string()).unwrap_or_default(),
+        unblock_condition: blocker.map(|blocker| blocker.unblock_condition.describe(now)).unwrap_or_default(),
         not_applicable: blocker.is_some_and(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable),
         lacks_permission: blocker.is_some_and(|blocker| {
             matches!(

@@ -123,7 +123,7 @@ impl CircuitBreaker {
             let taken_down = watch.voters.iter().filter(|node| !is_step_target(node) && is_taken_down(view, node));
             watch.taken_down.extend(taken_down.cloned());
             let loss_start = |since: Option<MonotonicTime>, loss: Option<RegressionKind>| {
-                loss.filter(|_| connected).map(|_| since.unwrap_or(now))
+                if connected && loss.is_some() { Some(since.unwrap_or(now)) } else { None }
             };
             let unexpected_loss = watch.current_loss(view, watch.exempt);
             let any_loss = watch.current_loss(view, ExemptVoters::NoNodes);
@@ -174,7 +174,10 @@ impl HarmWatch {
             .filter(|node| !is_exempt(node) && !self.taken_down.contains(*node))
             .count();
         let remaining = view.nodes().len() - failed;
-        (remaining < self.voters.len()).then_some(RegressionKind::Voters { before: self.voters.len(), remaining })
+        if remaining >= self.voters.len() {
+            return None;
+        }
+        Some(RegressionKind::Voters { before: self.voters.len(), remaining })
     }
 }
 
@@ -203,5 +206,5 @@ fn is_api_up(view: &ClusterView<'_>) -> Option<bool> {
         }
         all_known &= lookup.facts().is_some() || lookup.failure().is_some();
     }
-    (any_probed && all_known).then_some(false)
+    if any_probed && all_known { Some(false) } else { None }
 }

@@ -104,16 +104,17 @@ impl BurstScheduler {
         if is_failure(&observation.outcome) {
             if let Some(burst) = self.active.get_mut(target) {
                 // The suspicion is confirmed: restart the burst as a wide one.
-                burst.next_round = if burst.wide { burst.next_round } else { 0 };
+                if !burst.wide {
+                    burst.next_round = 0;
+                }
                 burst.wide = true;
             } else if previous.is_some_and(|previous| is_success(&previous.outcome)) {
                 self.start_burst(target.clone(), Some(kind), true, now);
             }
         } else if is_success(&observation.outcome)
-            && self
-                .active
-                .get(target)
-                .is_some_and(|burst| burst.trigger == Some(kind) && burst.started_at <= observation.sent_at)
+            && let Some(burst) = self.active.get(target)
+            && burst.trigger == Some(kind)
+            && burst.started_at <= observation.sent_at
         {
             self.active.remove(target);
         }
@@ -128,17 +129,15 @@ impl BurstScheduler {
         }
     }
 
-    fn start_burst(&mut self, target: ProbeTarget, trigger: Option<ProbeKind>, is_wide: bool, now: MonotonicTime) {
+    fn start_burst(&mut self, target: ProbeTarget, trigger: Option<ProbeKind>, wide: bool, now: MonotonicTime) {
         if self.active.contains_key(&target) {
             return;
         }
         let starts = self.recent_starts.entry(target.clone()).or_default();
         let Some(slot) = starts.iter_mut().find(|at| at.is_none_or(|at| now.since(at) >= BURST_WINDOW)) else { return };
         *slot = Some(now);
-        self.active.insert(
-            target,
-            ProbeBurst { trigger, started_at: now, next_round: 0, wide: is_wide, hypervisor_probed: false },
-        );
+        self.active
+            .insert(target, ProbeBurst { trigger, started_at: now, next_round: 0, wide, hypervisor_probed: false });
     }
 
     /// Whether any wide burst is active.
@@ -170,10 +169,8 @@ impl BurstScheduler {
                     at <= observation.sent_at && observation.sent_at.since(at) < RENEWAL_CHECK_INTERVAL
                 }),
             };
-            if expired
-                && now.mono.since(observation.sent_at.max(last_checked.unwrap_or(observation.sent_at)))
-                    >= RENEWAL_CHECK_INTERVAL
-            {
+            let last_probed = observation.sent_at.max(last_checked.unwrap_or(observation.sent_at));
+            if expired && now.mono.since(last_probed) >= RENEWAL_CHECK_INTERVAL {
                 self.renewal_checked_at.insert(observation.target.clone(), now.mono);
                 due.push((observation.target.clone(), observation.kind));
             }
@@ -198,30 +195,30 @@ impl BurstScheduler {
             while burst.next_due().is_some_and(|due| due <= now) {
                 burst.next_round += 1;
             }
-            match (burst.wide, burst.trigger) {
-                (false, Some(kind)) => drop(requests.insert((target.clone(), kind))),
-                _ => {
-                    if target.node().is_some() && !std::mem::replace(&mut burst.hypervisor_probed, true) {
-                        requests.extend(
-                            ProbeKind::requiring(ProbeRequirement::Hypervisor).map(|kind| (target.clone(), kind)),
-                        );
-                        if self.diagnosed_at.get(target).is_none_or(|at| now.since(*at) >= BURST_WINDOW) {
-                            self.diagnosed_at.insert(target.clone(), now);
-                            let is_due = |kind: &ProbeKind| should_repeat(store, target, *kind, now);
-                            requests.extend(
-                                DIAGNOSTIC_PROBES.into_iter().filter(is_due).map(|kind| (target.clone(), kind)),
-                            );
-                        }
-                    }
-                    requests.extend(related_probes(cluster, settings).filter(|(related, kind)| {
-                        let latest = store.latest(related, *kind);
-                        let is_old = latest.is_none_or(|latest| now.since(latest.sent_at) > REPROBE_AGE);
-                        // Talos knows whether a process is gone only a moment after its port refuses.
-                        let is_services_probe = *kind == ProbeKind::TalosServices;
-                        let succeeded_since = latest
-                            .is_some_and(|latest| is_success(&latest.outcome) && latest.sent_at >= burst.started_at);
-                        is_old || related == target && (is_services_probe || !succeeded_since)
-                    }));
+            if !burst.wide
+                && let Some(kind) = burst.trigger
+            {
+                requests.insert((target.clone(), kind));
+                continue;
+            }
+            if target.node().is_some() && !burst.hypervisor_probed {
+                burst.hypervisor_probed = true;
+                requests.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor).map(|kind| (target.clone(), kind)));
+                if self.diagnosed_at.get(target).is_none_or(|at| now.since(*at) >= BURST_WINDOW) {
+                    self.diagnosed_at.insert(target.clone(), now);
+                    let is_due = |kind: &ProbeKind| should_repeat(store, target, *kind, now);
+                    requests.extend(DIAGNOSTIC_PROBES.into_iter().filter(is_due).map(|kind| (target.clone(), kind)));
+                }
+            }
+            for (related, kind) in related_probes(cluster, settings) {
+                let latest = store.latest(&related, kind);
+                let is_old = latest.is_none_or(|latest| now.since(latest.sent_at) > REPROBE_AGE);
+                // Talos knows whether a process is gone only a moment after its port refuses.
+                let is_services_probe = kind == ProbeKind::TalosServices;
+                let succeeded_since =
+                    latest.is_some_and(|latest| is_success(&latest.outcome) && latest.sent_at >= burst.started_at);
+                if is_old || (related == *target && (is_services_probe || !succeeded_since)) {
+                    requests.insert((related, kind));
                 }
             }
         }

@@ -51,20 +51,23 @@ pub(super) struct CommandPause {
     pub(super) applied_at: MonotonicTime,
 }
 
+impl CommandPause {
+    /// Returns the rest of a pause that an earlier process saved, or `None` if it is over.
+    fn restored(saved: &TimestampedRow<ClusterPause>, now: ClockReading) -> Option<CommandPause> {
+        let until = saved.value.until?;
+        let total = until.since(saved.value.since).min(MAX_PAUSE);
+        let remaining = total.saturating_sub(saved.age.unwrap_or_else(|| now.wall.since(saved.at)));
+        if remaining.is_zero() {
+            return None;
+        }
+        Some(CommandPause { pause: saved.value.clone(), ends_at: now.mono + remaining, applied_at: now.mono })
+    }
+}
+
 impl CommandQueue {
     /// Creates a queue with the pause that an earlier process left active.
     pub(super) fn restored(saved: Option<&TimestampedRow<ClusterPause>>, now: ClockReading) -> CommandQueue {
-        let paused = saved.and_then(|saved| {
-            let until = saved.value.until?;
-            let total = until.since(saved.value.since).min(MAX_PAUSE);
-            let remaining = total.saturating_sub(saved.age.unwrap_or_else(|| now.wall.since(saved.at)));
-            let ends = now.mono + remaining;
-            (!remaining.is_zero()).then(|| CommandPause {
-                pause: saved.value.clone(),
-                ends_at: ends,
-                applied_at: now.mono,
-            })
-        });
+        let paused = saved.and_then(|saved| CommandPause::restored(saved, now));
         CommandQueue { paused, ..CommandQueue::default() }
     }
 
@@ -82,25 +85,43 @@ impl CommandQueue {
         &self,
         since: Option<MonotonicTime>,
     ) -> impl Iterator<Item = (&ClusterPause, UnblockCondition)> {
-        let is_later = move |applied_at: MonotonicTime| since.is_none_or(|since| applied_at > since);
-        let by_command = self.paused.iter().filter(move |paused| is_later(paused.applied_at));
-        let by_command = by_command.map(|paused| (&paused.pause, UnblockCondition::At(paused.ends_at)));
-        let by_file = self.file_pause.iter().filter(move |(_, applied_at)| is_later(*applied_at));
-        let windows = self.windows.iter().filter(move |(_, began, _)| is_later(*began));
-        let windows = windows.map(|(pause, _, unblock_condition)| (pause, unblock_condition));
-        by_command.chain(by_file.map(|(file, _)| (file, UnblockCondition::OperatorChange))).chain(windows)
+        let is_later = |applied_at: MonotonicTime| since.is_none_or(|since| applied_at > since);
+        let mut pauses = Vec::new();
+        if let Some(paused) = &self.paused
+            && is_later(paused.applied_at)
+        {
+            pauses.push((&paused.pause, UnblockCondition::At(paused.ends_at)));
+        }
+        if let Some((pause, applied_at)) = &self.file_pause
+            && is_later(*applied_at)
+        {
+            pauses.push((pause, UnblockCondition::OperatorChange));
+        }
+        for (pause, began, unblock_condition) in self.windows.iter() {
+            if is_later(began) {
+                pauses.push((pause, unblock_condition));
+            }
+        }
+        pauses.into_iter()
     }
 
     /// Applies the content of the pause file.
     pub(super) fn update_pause_file(&mut self, reason: Option<String>, now: ClockReading) {
-        let (since, applied_at) =
-            self.file_pause.take().map_or((now.wall, now.mono), |(file, applied_at)| (file.since, applied_at));
-        let kind = PauseKind::File;
-        let by = PAUSE_FILE_AUTHOR.to_owned();
-        let blocks_from = ActionClass::Harmless;
-        let pause =
-            |reason: String| ClusterPause { kind, by, reason: sanitize_text(&reason), since, until: None, blocks_from };
-        self.file_pause = reason.map(|reason| (pause(reason), applied_at));
+        let previous = self.file_pause.take();
+        let Some(reason) = reason else { return };
+        let (since, applied_at) = match previous {
+            Some((pause, applied_at)) => (pause.since, applied_at),
+            None => (now.wall, now.mono),
+        };
+        let pause = ClusterPause {
+            kind: PauseKind::File,
+            by: PAUSE_FILE_AUTHOR.to_owned(),
+            reason: sanitize_text(&reason),
+            since,
+            until: None,
+            blocks_from: ActionClass::Harmless,
+        };
+        self.file_pause = Some((pause, applied_at));
     }
 
     /// Releases the replies that waited for this batch.
@@ -169,8 +190,8 @@ impl ClusterEngine {
                 }
             };
             match result {
-                Ok((order, text)) => {
-                    poll.batch.records.push(JournalRecord::Command { operator: by, command: order });
+                Ok((recorded, text)) => {
+                    poll.batch.records.push(JournalRecord::Command { operator: by, command: recorded });
                     self.commands.deferred_replies.push((poll.batch.id, id, CommandReply::Done(text)));
                 }
                 Err(reply) => self.commands.replies.push((id, reply)),
@@ -200,7 +221,9 @@ impl ClusterEngine {
             )));
         }
         // Do not shorten a longer pause that someone relies on.
-        if let Some(paused) = self.commands.paused.as_ref().filter(|paused| paused.ends_at > now.mono + for_) {
+        if let Some(paused) = &self.commands.paused
+            && paused.ends_at > now.mono + for_
+        {
             let by = &paused.pause.by;
             let remaining = HumanDuration(paused.ends_at.since(now.mono));
             let text = format!("{by} paused {} already, for {remaining} more: {}", self.id, paused.pause.reason);
@@ -252,17 +275,15 @@ impl ClusterEngine {
         // An empty node name also matches runs on this node, which are what the operator acknowledges.
         let ineffective = self.history.ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
         let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);
-        if !self.history.ledger.is_exhausted(&self.id, &node, &playbook, now)
-            && !had_escalated
-            && !had_harm
-            && !needs_ack
-        {
+        let is_exhausted = self.history.ledger.is_exhausted(&self.id, &node, &playbook, now);
+        if !is_exhausted && !had_escalated && !had_harm && !needs_ack {
             return Err(CommandReply::NothingToDo(format!("{playbook} is not exhausted on {node}")));
         }
         self.history.ledger.acknowledge(playbook.clone(), node.clone(), now);
-        let text = match had_harm {
-            true => format!("defib may act in {} again", self.id),
-            false => format!("{playbook} may run on {node} again"),
+        let text = if had_harm {
+            format!("defib may act in {} again", self.id)
+        } else {
+            format!("{playbook} may run on {node} again")
         };
         Ok((RecordedCommand::Ack { playbook, node }, text))
     }
@@ -274,18 +295,19 @@ impl ClusterEngine {
                 OperatorAction::Preview(request) => (request, false),
                 OperatorAction::Recover(request) => (request, true),
                 OperatorAction::Approve { run, .. } => {
-                    let reply = self.approve(id, &run, by, poll);
-                    self.commands.replies.extend(reply.map(|reply| (id, reply)));
+                    if let Some(reply) = self.approve(id, &run, by, poll) {
+                        self.commands.replies.push((id, reply));
+                    }
                     continue;
                 }
                 OperatorAction::Pause { .. } | OperatorAction::Resume { .. } | OperatorAction::Ack { .. } => continue,
             };
             let RecoveryRequest { waive_for, pass_limits, .. } = request;
-            let by_name = request.playbook.is_some() && request.node.is_some();
-            let operator =
-                OperatorRequest { by, requested_at: poll.now.mono, waive_for, pass_limits, is_explicit: by_name };
-            let reply = self.request(id, &request, execute, operator, poll);
-            self.commands.replies.extend(reply.map(|reply| (id, reply)));
+            let is_explicit = request.playbook.is_some() && request.node.is_some();
+            let operator = OperatorRequest { by, requested_at: poll.now.mono, waive_for, pass_limits, is_explicit };
+            if let Some(reply) = self.request(id, &request, execute, operator, poll) {
+                self.commands.replies.push((id, reply));
+            }
         }
     }
 
@@ -298,24 +320,18 @@ impl ClusterEngine {
         operator: OperatorRequest,
         poll: &mut PollContext,
     ) -> Option<CommandReply> {
-        let refused =
-            |noun: &str, name: &str| Some(CommandReply::Refused(format!("there is no {noun} {name} in this cluster")));
-        if let Some(name) = request.node.as_ref().filter(|name| !self.settings.nodes.contains(name)) {
-            return refused("node", name);
+        if let Some(refusal) = self.refuse_unknown_names(request) {
+            return Some(refusal);
         }
-        if let Some(name) = request
-            .playbook
-            .as_ref()
-            .filter(|name| !self.policy.playbooks.iter().any(|candidate| candidate.name == **name))
-        {
-            return refused("playbook", name);
-        }
-        let matches_request = |run: &&ActiveRun| {
+        let matches_request = |run: &ActiveRun| {
             request.playbook.as_ref().is_none_or(|name| *name == run.playbook.name)
                 && request.node.as_ref().is_none_or(|name| *name == run.target_node)
         };
         // A repeated request, or one that matches an automatic run in progress, gets the same run.
-        if let Some(run) = self.runs.current.as_ref().filter(|_| execute).filter(matches_request) {
+        if execute
+            && let Some(run) = &self.runs.current
+            && matches_request(run)
+        {
             return Some(CommandReply::Started { run: run.id.clone() });
         }
         let candidates = self.recovery_candidates(request, &operator, poll);
@@ -333,26 +349,46 @@ impl ClusterEngine {
                 found => found,
             },
         };
-        let Some(chosen) = chosen.filter(|candidate| candidate.plan.would_run()) else {
-            let is_triggered = candidates.iter().any(|candidate| candidate.plan.trigger.is_some());
-            return Some(if is_triggered {
-                CommandReply::Blocked(preview())
-            } else {
-                CommandReply::NothingToDo("no open finding calls for a recovery".to_owned())
-            });
+        let chosen = match chosen {
+            Some(candidate) if candidate.plan.would_run() => candidate,
+            _ => {
+                let is_triggered = candidates.iter().any(|candidate| candidate.plan.trigger.is_some());
+                return Some(if is_triggered {
+                    CommandReply::Blocked(preview())
+                } else {
+                    CommandReply::NothingToDo("no open finding calls for a recovery".to_owned())
+                });
+            }
         };
         let by = operator.by.clone();
         let run = self.next_run_id();
         let run = self.begin_run(run, &chosen.evaluation, Some(operator), poll);
-        let order = RecordedCommand::Recover {
+        let recorded = RecordedCommand::Recover {
             run: run.clone(),
             playbook: chosen.plan.playbook.clone(),
             node: chosen.plan.node.clone(),
             skip_wait: request.waive_for,
             ignore_limits: request.pass_limits,
         };
-        poll.batch.records.push(JournalRecord::Command { operator: by, command: order });
+        poll.batch.records.push(JournalRecord::Command { operator: by, command: recorded });
         self.reply_when_stored(poll.batch.id, id, CommandReply::Started { run });
+        None
+    }
+
+    /// Returns a refusal if the request names a node or a playbook that this cluster does not have.
+    fn refuse_unknown_names(&self, request: &RecoveryRequest) -> Option<CommandReply> {
+        let refused =
+            |noun: &str, name: &str| Some(CommandReply::Refused(format!("there is no {noun} {name} in this cluster")));
+        if let Some(name) = &request.node
+            && !self.settings.nodes.contains(name)
+        {
+            return refused("node", name);
+        }
+        if let Some(name) = &request.playbook
+            && !self.policy.playbooks.iter().any(|candidate| candidate.name == *name)
+        {
+            return refused("playbook", name);
+        }
         None
     }
 

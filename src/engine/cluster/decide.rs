@@ -47,56 +47,26 @@ impl ClusterEngine {
     pub(super) fn evaluate_playbooks(&self, poll: &PollContext) -> Vec<PlaybookEvaluation> {
         let now = poll.now;
         let view = self.view(poll);
-        let mut evaluations = Vec::new();
+        let mut evaluations: Vec<PlaybookEvaluation> = Vec::new();
         // A manual-only playbook is evaluated only on request and while its run is in progress.
         let is_running =
             |playbook: &Playbook| self.runs.current.as_ref().is_some_and(|run| run.playbook.name == playbook.name);
         let repairs = self.completion_playbooks(now);
-        for playbook in repairs
-            .iter()
-            .chain(self.policy.playbooks.iter())
-            .filter(|candidate| !candidate.is_manual_only() || is_running(candidate))
-        {
-            for (key, tracked) in
-                self.tracked.iter().filter(|(_, finding)| std::ptr::eq(finding.rule, playbook.trigger.finding))
-            {
-                let Some(since) = tracked.debouncer.confirmed_since() else { continue };
-                let nodes = match &key.subject {
-                    FindingSubject::Node(node) => std::slice::from_ref(node),
-                    FindingSubject::Cluster => self.settings.nodes.as_slice(),
-                };
-                let mut candidates = Vec::new();
-                for node in nodes {
-                    let own_run = self.runs.current.as_ref().filter(|run| run.is_for(&playbook.name, node));
-                    let operator = own_run.and_then(|run| run.operator.as_ref());
-                    let turn_blocker = match self.escalation_turn(playbook, node) {
-                        EscalationTurn::NotReached(_) if own_run.is_none() => continue,
-                        EscalationTurn::Finished(blocker) if own_run.is_none() => Some(blocker),
-                        _ => None,
-                    };
-                    let mut evaluation = self.evaluate_playbook(view, playbook, node, operator, now);
-                    let trigger_blocker = self.trigger_blocker(playbook, tracked, since, operator, now);
-                    evaluation.check_results.blockers.splice(..0, turn_blocker.or(trigger_blocker));
-                    self.block_if_clearing(&mut evaluation.check_results, tracked, now);
-                    self.block_if_repair_unconfirmed(&mut evaluation.check_results, playbook);
-                    candidates.push(evaluation);
+        for playbook in repairs.iter().chain(self.policy.playbooks.iter()) {
+            if playbook.is_manual_only() && !is_running(playbook) {
+                continue;
+            }
+            for (key, tracked) in self.tracked.iter() {
+                if std::ptr::eq(tracked.rule, playbook.trigger.finding)
+                    && let Some(evaluation) = self.evaluate_for_finding(view, playbook, key, tracked, now)
+                {
+                    evaluations.push(evaluation);
                 }
-                // A cluster-wide fault may be repaired on any node. Prefer the node of the current run, then the node
-                // with the fewest blockers.
-                let is_target = |evaluation: &PlaybookEvaluation| {
-                    self.runs.current.as_ref().is_some_and(|run| run.is_for(&playbook.name, &evaluation.node))
-                };
-                evaluations.extend(
-                    candidates
-                        .into_iter()
-                        .min_by_key(|evaluation| (!is_target(evaluation), evaluation.check_results.blockers.len())),
-                );
             }
             // The node of a run in progress is evaluated even if its finding has just closed.
-            if let Some(run) = self.runs.current.as_ref().filter(|run| run.playbook.name == playbook.name)
-                && !evaluations
-                    .iter()
-                    .any(|evaluation| evaluation.playbook.name == playbook.name && evaluation.node == run.target_node)
+            if let Some(run) = &self.runs.current
+                && run.playbook.name == playbook.name
+                && !evaluations.iter().any(|evaluation| run.is_for(&evaluation.playbook.name, &evaluation.node))
             {
                 let mut evaluation =
                     self.evaluate_playbook(view, playbook, &run.target_node, run.operator.as_ref(), now);
@@ -109,14 +79,69 @@ impl ClusterEngine {
         evaluations
     }
 
+    /// Evaluates a playbook on the nodes that a finding names, and returns the best candidate. `None` if the finding is
+    /// not open, or the playbook's turn has not come on any of these nodes.
+    fn evaluate_for_finding(
+        &self,
+        view: ClusterView<'_>,
+        playbook: &Arc<Playbook>,
+        key: &FindingKey,
+        tracked: &TrackedFinding,
+        now: ClockReading,
+    ) -> Option<PlaybookEvaluation> {
+        let since = tracked.debouncer.confirmed_since()?;
+        let nodes = match &key.subject {
+            FindingSubject::Node(node) => std::slice::from_ref(node),
+            FindingSubject::Cluster => self.settings.nodes.as_slice(),
+        };
+        let mut candidates: Vec<PlaybookEvaluation> = Vec::new();
+        for node in nodes {
+            let current_run = self.current_run_of(playbook, node);
+            let operator = current_run.and_then(|run| run.operator.as_ref());
+            let turn_blocker = match self.escalation_turn(playbook, node) {
+                EscalationTurn::NotReached(_) if current_run.is_none() => continue,
+                EscalationTurn::Finished(blocker) if current_run.is_none() => Some(blocker),
+                _ => None,
+            };
+            let mut evaluation = self.evaluate_playbook(view, playbook, node, operator, now);
+            let trigger_blocker = self.trigger_blocker(playbook, tracked, since, operator, now);
+            if let Some(blocker) = turn_blocker.or(trigger_blocker) {
+                evaluation.check_results.blockers.insert(0, blocker);
+            }
+            self.block_if_clearing(&mut evaluation.check_results, tracked, now);
+            self.block_if_repair_unconfirmed(&mut evaluation.check_results, playbook);
+            candidates.push(evaluation);
+        }
+        // A cluster-wide fault may be repaired on any node. Prefer the node of the current run, then the node with the
+        // fewest blockers.
+        candidates.into_iter().min_by_key(|evaluation| {
+            (self.current_run_of(playbook, &evaluation.node).is_none(), evaluation.check_results.blockers.len())
+        })
+    }
+
+    /// Returns the current run if it is the run of this playbook on this node.
+    fn current_run_of(&self, playbook: &Playbook, node: &NodeName) -> Option<&ActiveRun> {
+        self.runs.current.as_ref().filter(|run| run.is_for(&playbook.name, node))
+    }
+
     /// Returns the playbooks that complete defib's own interrupted restarts, including the one in progress.
     fn completion_playbooks(&self, now: ClockReading) -> Vec<Arc<Playbook>> {
-        let running = self.runs.current.as_ref().map(|run| &run.playbook).filter(|playbook| playbook.repairs.is_some());
-        let interrupted =
-            self.settings.nodes.iter().filter_map(|node| self.history.ledger.interrupted_restart(&self.id, node, now));
-        let new =
-            interrupted.filter(|restart| running.is_none_or(|running| running.repairs.as_deref() != Some(restart.run)));
-        running.cloned().into_iter().chain(new.map(|restart| Arc::new(repair::build_playbook(&restart)))).collect()
+        let mut playbooks = Vec::new();
+        let mut completing_run: Option<&str> = None;
+        if let Some(run) = &self.runs.current
+            && run.playbook.repairs.is_some()
+        {
+            completing_run = run.playbook.repairs.as_deref();
+            playbooks.push(Arc::clone(&run.playbook));
+        }
+        for node in &self.settings.nodes {
+            if let Some(restart) = self.history.ledger.interrupted_restart(&self.id, node, now)
+                && completing_run != Some(restart.run)
+            {
+                playbooks.push(Arc::new(repair::build_playbook(&restart)));
+            }
+        }
+        playbooks
     }
 
     /// Whether it is the playbook's turn in its escalation.
@@ -134,10 +159,12 @@ impl ClusterEngine {
         operator: Option<&OperatorRequest>,
         now: ClockReading,
     ) -> PlaybookEvaluation {
-        let is_own_run = |run: &&ActiveRun| run.is_for(&playbook.name, node);
-        let other_run = self.runs.current.as_ref().filter(|run| !is_own_run(run));
-        let other_run =
-            other_run.map(|run| OtherRun { id: &run.id, playbook: &run.playbook.name, node: &run.target_node });
+        let other_run = match &self.runs.current {
+            Some(run) if !run.is_for(&playbook.name, node) => {
+                Some(OtherRun { id: &run.id, playbook: &run.playbook.name, node: &run.target_node })
+            }
+            _ => None,
+        };
         // An operator's request overrides the pauses active at that time. A later pause blocks.
         let pauses: Vec<_> = self.commands.pauses_since(operator.map(|operator| operator.requested_at)).collect();
         let similar_nodes = self.nodes_with_same_finding(playbook, node);
@@ -160,8 +187,7 @@ impl ClusterEngine {
         };
         let mut probes = ctx.collect_required_probes();
         let mut results = CheckContext { required_probes: &probes, ..ctx }.evaluate();
-        let reserved = self.runs.current.as_ref().filter(is_own_run).is_some_and(|run| run.is_reserved());
-        if reserved {
+        if self.current_run_of(playbook, node).is_some_and(ActiveRun::is_reserved) {
             // A run is not blocked by its own reservation, but it is by an unresponsive journal.
             results.blockers.retain(|blocker| {
                 blocker.check != BUDGET_GUARD || blocker.unblock_condition == UnblockCondition::JournalWritable
@@ -179,14 +205,16 @@ impl ClusterEngine {
     /// See [`CheckContext::similar_nodes`].
     fn nodes_with_same_finding(&self, playbook: &Playbook, node: &NodeName) -> Vec<NodeName> {
         let began = |node: &NodeName| {
-            let key = Some(playbook.trigger.finding.finding_key(node))
-                .filter(|key| key.subject != FindingSubject::Cluster)?;
+            let key = playbook.trigger.finding.finding_key(node);
+            if key.subject == FindingSubject::Cluster {
+                return None;
+            }
             let debouncer = &self.tracked.get(&key)?.debouncer;
             debouncer.open_since().or(debouncer.pending_since())
         };
-        let Some(own_start) = began(node) else { return Vec::new() };
+        let Some(node_start) = began(node) else { return Vec::new() };
         let within = |window: Duration| -> Vec<NodeName> {
-            let together = |at: MonotonicTime| at.since(own_start).max(own_start.since(at)) <= window;
+            let together = |at: MonotonicTime| at.since(node_start).max(node_start.since(at)) <= window;
             let others = self.settings.nodes.iter().filter(|peer| *peer != node);
             others.filter(|peer| began(peer).is_some_and(together)).cloned().collect()
         };
@@ -235,7 +263,10 @@ impl ClusterEngine {
     /// Blocks an otherwise unblocked playbook whose open finding is currently clear: it either closes soon or is raised
     /// again.
     fn block_if_clearing(&self, results: &mut CheckResults, tracked: &TrackedFinding, now: ClockReading) {
-        let Some(clear) = tracked.debouncer.clear_since().filter(|_| results.blockers.is_empty()) else { return };
+        if !results.blockers.is_empty() {
+            return;
+        }
+        let Some(clear) = tracked.debouncer.clear_since() else { return };
         let remaining = self.timing(tracked.rule).close_after.saturating_sub(now.mono.since(clear));
         let finding = tracked.rule.name;
         let reason =
@@ -245,13 +276,11 @@ impl ClusterEngine {
 
     /// Blocks while a recent repair by the same playbook may still recur, before it is tried elsewhere.
     fn block_if_repair_unconfirmed(&self, results: &mut CheckResults, playbook: &Playbook) {
-        let may_last = |key: &FindingKey| self.tracked.get(key).is_some_and(TrackedFinding::may_be_active);
-        let unconfirmed = self
-            .history
-            .recent_repairs
-            .find_unconfirmed(&playbook.name, may_last)
-            .filter(|_| results.blockers.is_empty());
-        if let Some((run, finding)) = unconfirmed {
+        if !results.blockers.is_empty() {
+            return;
+        }
+        let may_be_active = |key: &FindingKey| self.tracked.get(key).is_some_and(TrackedFinding::may_be_active);
+        if let Some((run, finding)) = self.history.recent_repairs.find_unconfirmed(&playbook.name, may_be_active) {
             let finding = finding.to_string();
             let reason = reason!("it is too early to say whether {run} cured {finding}", run, finding);
             results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
@@ -262,14 +291,16 @@ impl ClusterEngine {
     pub(super) fn record_blockers(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
         let mut current = BTreeMap::new();
         for evaluation in evaluations {
-            let is_own_run =
-                self.runs.current.as_ref().is_some_and(|run| run.is_for(&evaluation.playbook.name, &evaluation.node));
+            let is_running = self.current_run_of(&evaluation.playbook, &evaluation.node).is_some();
             // A playbook whose trigger is not met yet does not count as blocked: a blocker begins when the playbook
             // would have run.
             let is_triggered = !evaluation.check_results.blockers.iter().any(|blocker| {
                 blocker.check == WHEN_CONDITION && matches!(blocker.unblock_condition, UnblockCondition::At(_))
             });
-            for blocker in evaluation.check_results.blockers.iter().filter(|_| is_triggered && !is_own_run) {
+            if !is_triggered || is_running {
+                continue;
+            }
+            for blocker in &evaluation.check_results.blockers {
                 current.insert((evaluation.playbook.name.clone(), evaluation.node.clone(), blocker.check), blocker);
             }
         }
@@ -313,29 +344,35 @@ impl ClusterEngine {
                 .iter()
                 .all(|blocker| matches!(blocker.unblock_condition, UnblockCondition::FreshProbe(_)))
         };
-        let outdated = |request: &(ProbeTarget, ProbeKind)| {
-            let (target, kind) = request;
-            let latest = self.observed.store.latest(target, *kind)?;
-            let timed_out = matches!(&latest.outcome, ProbeOutcome::Unhealthy(failure) if failure.is_unresponsive());
-            let responded_since = |kind: &ProbeKind| {
-                let observation = self.observed.store.latest(target, *kind);
-                observation.is_some_and(|observation| {
-                    observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Healthy(_))
-                })
-            };
-            let probes_node =
-                |kind: &&ProbeKind| kind.spec().path != ProbePath::Hypervisor && **kind != ProbeKind::ClusterApi;
-            let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
-            // Once per result, so that a probe in flight is not sent again at every poll.
-            let due = now.since(latest.sent_at) >= EXPEDITE_INTERVAL
-                && self.observed.expedited.get(request) != Some(&latest.finished_at);
-            (timed_out && due && node_kinds.any(responded_since)).then(|| (request.clone(), latest.finished_at))
+        let mut probes = BTreeMap::new();
+        for evaluation in evaluations.iter().filter(lacks_only_results) {
+            for request in &evaluation.required_probes {
+                if let Some(finished_at) = self.outdated_timeout(request, now) {
+                    probes.insert(request.clone(), finished_at);
+                }
+            }
+        }
+        probes
+    }
+
+    /// Returns when this probe timed out, if the target has responded since and the probe may be repeated now.
+    fn outdated_timeout(&self, request: &(ProbeTarget, ProbeKind), now: MonotonicTime) -> Option<MonotonicTime> {
+        let (target, kind) = request;
+        let latest = self.observed.store.latest(target, *kind)?;
+        let timed_out = matches!(&latest.outcome, ProbeOutcome::Unhealthy(failure) if failure.is_unresponsive());
+        let responded_since = |kind: &ProbeKind| {
+            let observation = self.observed.store.latest(target, *kind);
+            observation.is_some_and(|observation| {
+                observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Healthy(_))
+            })
         };
-        evaluations
-            .iter()
-            .filter(lacks_only_results)
-            .flat_map(|evaluation| evaluation.required_probes.iter().filter_map(outdated))
-            .collect()
+        let probes_node =
+            |kind: &&ProbeKind| kind.spec().path != ProbePath::Hypervisor && **kind != ProbeKind::ClusterApi;
+        let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
+        // Once per result, so that a probe in flight is not sent again at every poll.
+        let due = now.since(latest.sent_at) >= EXPEDITE_INTERVAL
+            && self.observed.expedited.get(request) != Some(&latest.finished_at);
+        if timed_out && due && node_kinds.any(responded_since) { Some(latest.finished_at) } else { None }
     }
 
     /// Allocates the ID of the next run.
@@ -396,14 +433,11 @@ impl ClusterEngine {
         let now = poll.now;
         let view = self.view(poll);
         let mut candidates = Vec::new();
-        for playbook in self
-            .policy
-            .playbooks
-            .iter()
-            .filter(|candidate| request.playbook.as_ref().is_none_or(|name| *name == candidate.name))
+        let is_requested =
+            |requested: &Option<String>, name: &String| requested.as_ref().is_none_or(|requested| requested == name);
+        for playbook in self.policy.playbooks.iter().filter(|playbook| is_requested(&request.playbook, &playbook.name))
         {
-            for node in self.settings.nodes.iter().filter(|node| request.node.as_ref().is_none_or(|name| name == *node))
-            {
+            for node in self.settings.nodes.iter().filter(|node| is_requested(&request.node, node)) {
                 let mut evaluation = self.evaluate_playbook(view, playbook, node, Some(operator), now);
                 let key = evaluation.finding_key();
                 let open =
@@ -423,7 +457,9 @@ impl ClusterEngine {
                         Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
                     }
                 };
-                evaluation.check_results.blockers.splice(..0, blocker);
+                if let Some(blocker) = blocker {
+                    evaluation.check_results.blockers.insert(0, blocker);
+                }
                 if let Some((tracked, _)) = open {
                     self.block_if_clearing(&mut evaluation.check_results, tracked, now);
                 }

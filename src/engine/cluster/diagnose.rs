@@ -51,7 +51,10 @@ fn unverified_evidence(
     verdict: &RuleVerdict,
 ) -> Option<Evidence> {
     let applies = matches!(verdict, RuleVerdict::Unknown(_)) && rule.class == Severity::Risk;
-    let node = subject.node().filter(|_| applies && rule.probe_kinds.contains(&ProbeKind::TalosDmesg))?;
+    if !applies || !rule.probe_kinds.contains(&ProbeKind::TalosDmesg) {
+        return None;
+    }
+    let node = subject.node()?;
     view.with_unverified_log(node, |view| match (rule.assess)(view, subject, false) {
         RuleVerdict::Raised(evidence) => {
             Some(Evidence { text: format!("{} (from a received log line, not verified)", evidence.text), ..evidence })
@@ -81,9 +84,13 @@ impl ClusterEngine {
             }
             // The machine was given more memory. Only what happens from then on shows whether that helped.
             let enlarged_at = key.subject.node().and_then(|node| self.observed.store.memory.get(node)?.enlarged_at());
-            enlarged_at.into_iter().for_each(|at| tracked.forget_before(at));
+            if let Some(at) = enlarged_at {
+                tracked.forget_before(at);
+            }
             let unverified = unverified_evidence(&self.view(poll), rule, &key.subject, &verdict);
-            poll.batch.records.extend(tracked.update(key, (verdict, unverified), timing, now));
+            if let Some(record) = tracked.update(key, (verdict, unverified), timing, now) {
+                poll.batch.records.push(record);
+            }
         }
         poll.batch.records.extend(tracker.open_early(now));
         self.tracked = tracker;
@@ -91,12 +98,13 @@ impl ClusterEngine {
             let Some(JournalRecord::Finding { key, opened: true, .. }) = poll.batch.records.get(index) else {
                 continue;
             };
-            let context = node_metrics::finding_values(&self.view(poll), key);
-            if let Some(JournalRecord::Finding {
-                vm_id: vm, busiest_guest_id: neighbour, template_vars: values, ..
-            }) = poll.batch.records.get_mut(index)
+            let (node_vm_id, neighbour_id, values) = node_metrics::finding_values(&self.view(poll), key);
+            if let Some(JournalRecord::Finding { vm_id, busiest_guest_id, template_vars, .. }) =
+                poll.batch.records.get_mut(index)
             {
-                (*vm, *neighbour, *values) = context;
+                *vm_id = node_vm_id;
+                *busiest_guest_id = neighbour_id;
+                *template_vars = values;
             }
         }
         let is_pending_outage =
@@ -123,12 +131,10 @@ impl ClusterEngine {
         for (key, tracked) in self.tracked.iter_mut_bottom_up().filter(|(_, tracked)| tracked.open_since().is_some()) {
             tracked.causes.extend(open.causes(key).iter().cloned());
         }
-        let active_run = self
-            .runs
-            .current
-            .as_ref()
-            .filter(|run| run.has_acted())
-            .map(|run| SuspectStep { run: &run.id, since: run.preflight_at });
+        let active_run = match &self.runs.current {
+            Some(run) if run.has_acted() => Some(SuspectStep { run: &run.id, since: run.preflight_at }),
+            _ => None,
+        };
         self.incidents.group_findings(&open, active_run, poll.now.mono);
         open
     }
@@ -163,20 +169,27 @@ impl ClusterEngine {
     /// Returns the nodes that share this root cause, if they are a majority, it began on them together, and nothing
     /// explains it.
     pub(super) fn shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<SharedFault> {
-        let rule = self.tracked.get(root).filter(|tracked| tracked.rule.class.is_failure())?.rule;
+        let rule = self.tracked.get(root)?.rule;
+        if !rule.class.is_failure() {
+            return None;
+        }
         let began = |key: &FindingKey| {
             let is_root =
                 self.tracked.get(key).is_some_and(|tracked| tracked.causes.is_empty() && !tracked.is_transient());
-            open.onset(key).filter(|_| is_root && key.subject != FindingSubject::Cluster)
+            if is_root && key.subject != FindingSubject::Cluster { open.onset(key) } else { None }
         };
         let first = began(root)?;
-        let offsets =
-            self.settings.nodes.iter().filter_map(|node| Some((node, began(&rule.finding_key(node))?.abs_diff(first))));
-        let (nodes, apart): (Vec<_>, Vec<_>) = offsets
-            .filter(|(_, apart)| *apart <= SHARED_FAULT_WINDOW)
-            .map(|(node, apart)| (node.clone(), apart))
-            .unzip();
+        let mut nodes = Vec::new();
+        let mut onset_window = Duration::ZERO;
+        for node in &self.settings.nodes {
+            let Some(onset) = began(&rule.finding_key(node)) else { continue };
+            let offset = onset.abs_diff(first);
+            if offset <= SHARED_FAULT_WINDOW {
+                nodes.push(node.clone());
+                onset_window = onset_window.max(offset);
+            }
+        }
         let is_majority = nodes.len() > 1 && nodes.len() * 2 > self.settings.nodes.len();
-        is_majority.then(|| SharedFault { nodes, onset_window: apart.into_iter().max().unwrap_or_default() })
+        if is_majority { Some(SharedFault { nodes, onset_window }) } else { None }
     }
 }

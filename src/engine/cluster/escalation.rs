@@ -38,11 +38,11 @@ pub(crate) enum EscalationTurn {
 impl EscalationTracker {
     /// Creates a tracker with the failures from earlier processes.
     pub(crate) fn restored(unresolved: Vec<UnresolvedFindings>) -> EscalationTracker {
-        let remembered = unresolved
+        let restored = unresolved
             .into_iter()
             .map(|unresolved| ((unresolved.playbook, unresolved.node), unresolved.findings))
             .collect();
-        EscalationTracker { failed: BTreeMap::new(), restored: remembered }
+        EscalationTracker { failed: BTreeMap::new(), restored }
     }
 
     /// Treats all failures as restored, as after a restart of defib, because the observations were discarded.
@@ -70,19 +70,19 @@ impl EscalationTracker {
         UnresolvedFindings { playbook: playbook.name.clone(), node: node.clone(), findings }
     }
 
-    /// Drops the entries whose findings have closed. A restored entry is also kept while `may_last` holds for one of
-    /// its findings, because this process may not have observed it yet.
+    /// Drops the entries whose findings have closed. A restored entry is also kept while `may_be_active` holds for one
+    /// of its findings, because this process may not have observed it yet.
     pub(crate) fn retain_open(
         &mut self,
         is_open: impl Fn(&FindingKey) -> bool,
-        may_last: impl Fn(&FindingKey) -> bool,
+        may_be_active: impl Fn(&FindingKey) -> bool,
     ) {
         self.restored.retain(|key, findings| {
             let is_seen_open = findings.iter().any(&is_open);
             if is_seen_open {
                 self.failed.entry(key.clone()).or_insert_with(|| findings.clone());
             }
-            !is_seen_open && findings.iter().any(&may_last)
+            !is_seen_open && findings.iter().any(&may_be_active)
         });
         self.failed.retain(|_, findings| findings.iter().any(&is_open));
     }
@@ -109,14 +109,13 @@ impl EscalationTracker {
     ) -> EscalationTurn {
         let failed = |name: &str| self.failed.contains_key(&(name.to_owned(), node.clone()));
         let name = playbook.name.as_str();
-        let mut predecessors =
-            playbooks.iter().filter(|candidate| candidate.on_failure.as_deref() == Some(name)).peekable();
-        let first_predecessor = predecessors.peek().map(|candidate| candidate.name.clone());
-        if let Some(previous) =
-            first_predecessor.as_deref().filter(|_| !predecessors.any(|candidate| failed(&candidate.name)))
+        let predecessors: Vec<&Arc<Playbook>> =
+            playbooks.iter().filter(|candidate| candidate.on_failure.as_deref() == Some(name)).collect();
+        if let Some(previous) = predecessors.first()
+            && !predecessors.iter().any(|candidate| failed(&candidate.name))
         {
             return EscalationTurn::NotReached(Blocker::not_triggered(
-                reason!("it runs only after {lower} has failed on {node}", lower = previous, node),
+                reason!("it runs only after {lower} has failed on {node}", lower = previous.name, node),
                 UnblockCondition::NodeStateChange,
             ));
         }
@@ -132,7 +131,8 @@ impl EscalationTracker {
             let reason = reason!("{name} did not help on {node}, and there is no stronger playbook", name, node);
             EscalationTurn::Finished(Blocker::not_triggered(reason, UnblockCondition::Ack))
         };
-        match playbook.on_failure.as_deref().filter(|next| playbooks.iter().any(|candidate| candidate.name == *next)) {
+        let next_level = playbooks.iter().find(|candidate| playbook.on_failure.as_ref() == Some(&candidate.name));
+        match next_level.map(|next| next.name.as_str()) {
             // A next level that is not allowed is treated as absent.
             Some(next) if !is_allowed(next) => EscalationTurn::Eligible,
             Some(next) if failed(next) => exhausted(),
@@ -140,7 +140,7 @@ impl EscalationTracker {
                 reason!("{name} did not help on {node}. Next: {next}", name, node, next),
                 UnblockCondition::NodeStateChange,
             )),
-            None if first_predecessor.is_some() => exhausted(),
+            None if !predecessors.is_empty() => exhausted(),
             None => EscalationTurn::Eligible,
         }
     }

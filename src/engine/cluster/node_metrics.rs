@@ -53,8 +53,9 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
     let metrics = view.get::<EtcdMetrics>(node).ok();
     let machine = view.get::<TalosMachine>(node).ok();
     let apiserver = view.get::<ApiserverStatus>(node).ok();
-    let (vm, neighbour) = vm_ids(view, node);
-    let percent = |available: u64, total: u64| (total > 0).then(|| 100.0 * available as f64 / total as f64);
+    let (vm_id, busiest_guest_id) = vm_ids(view, node);
+    let percent =
+        |available: u64, total: u64| if total > 0 { Some(100.0 * available as f64 / total as f64) } else { None };
     NodeMetrics {
         fsync_p99: window.and_then(|window| window.fsync(0.99)),
         fsync_p50: window.and_then(|window| window.fsync(0.5)),
@@ -73,9 +74,9 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
         clock_offset_ms: machine.and_then(|machine| machine.clock_offset_ms),
         apiserver_latency: apiserver.map(|apiserver| apiserver.latency),
         certificate_not_after: apiserver.and_then(|apiserver| apiserver.certificate_not_after),
-        vm_id: vm,
+        vm_id,
         has_priority: view.get::<VirtualMachine>(node).is_ok_and(has_priority),
-        busiest_guest_id: neighbour,
+        busiest_guest_id,
         defib_location: view.get::<HypervisorHost>(node).ok().and_then(|host| host.defib_location.clone()),
         template_vars: template_values(view, node),
     }

@@ -19,7 +19,10 @@ impl OutageTracker {
     /// Updates the tracker from the next status and returns the current or a recent outage.
     pub(super) fn update(&mut self, status: &ClusterStatus) -> Option<OutagePeriod> {
         let now = status.now;
-        let ongoing = self.newest.filter(|outage| outage.ended_at.is_none());
+        let ongoing = match self.newest {
+            Some(outage) if outage.ended_at.is_none() => Some(outage),
+            _ => None,
+        };
         match (status.outage_evidence_since(), ongoing) {
             // The start is fixed here: the findings that make up an outage change while it lasts.
             (Some(since), None) => {
@@ -28,7 +31,9 @@ impl OutageTracker {
             }
             // What defib observed just before it noticed being cut off was not an outage.
             (None, _) if status.self_isolated => {
-                self.newest = self.newest.filter(|_| ongoing.is_none());
+                if ongoing.is_some() {
+                    self.newest = None;
+                }
                 self.boundary = Some((now.wall, now.mono));
             }
             (None, Some(outage)) => {

@@ -61,12 +61,20 @@ impl JournalOutbox {
         now: MonotonicTime,
     ) {
         self.is_failing = !is_durable;
-        if self.harm_batch.take_if(|sent| *sent <= batch && is_durable).is_some_and(|sent| sent < batch) {
-            // The journal rejected the batch with the harm. Record it again, because the next process must know about
-            // it.
-            self.records.extend(harm.cloned().map(JournalRecord::Harm));
+        if is_durable
+            && let Some(harm_batch) = self.harm_batch
+            && harm_batch <= batch
+        {
+            self.harm_batch = None;
+            if harm_batch < batch
+                && let Some(harm) = harm
+            {
+                // The journal rejected the batch with the harm. Record it again, because the next process must know
+                // about it.
+                self.records.push(JournalRecord::Harm(harm.clone()));
+            }
         }
-        self.unacked_since = (batch < self.last_batch).then_some(now);
+        self.unacked_since = if batch < self.last_batch { Some(now) } else { None };
     }
 
     /// Returns whether an acknowledgement is overdue. If so, the journal counts as failing until it responds.

@@ -29,6 +29,8 @@ impl ClusterEngine {
         let mut breaker = std::mem::take(&mut self.history.breaker);
         let harm = breaker.detect_harm(current_run, &self.view(poll));
         self.history.breaker = breaker;
-        poll.batch.records.extend(harm.map(JournalRecord::Harm));
+        if let Some(harm) = harm {
+            poll.batch.records.push(JournalRecord::Harm(harm));
+        }
     }
 }

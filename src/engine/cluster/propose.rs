@@ -111,18 +111,17 @@ impl ClusterEngine {
     /// Whether only an approval is missing and no identical proposal has expired recently.
     fn may_be_proposed(&self, evaluation: &PlaybookEvaluation, now: ClockReading) -> bool {
         let cooldown = self.runs.proposals.cooldowns.get(&(evaluation.playbook.name.clone(), evaluation.node.clone()));
-        cooldown.is_none_or(|until| *until <= now.mono)
-            && matches!(evaluation.check_results.blockers.as_slice(), [blocker] if blocker.unblock_condition == UnblockCondition::Approval)
+        let [blocker] = evaluation.check_results.blockers.as_slice() else { return false };
+        blocker.unblock_condition == UnblockCondition::Approval && cooldown.is_none_or(|until| *until <= now.mono)
     }
 
     /// Withdraws the proposal if `run` does the same.
     pub(super) fn withdraw_superseded_proposal(&mut self, run: &ActiveRun, poll: &mut PollContext) {
-        if let Some(same) =
-            self.runs.proposals.current.take_if(|proposal| run.is_for(&proposal.playbook, &proposal.node))
-        {
+        let superseded = self.runs.proposals.current.take_if(|proposal| run.is_for(&proposal.playbook, &proposal.node));
+        if let Some(proposal) = superseded {
             let text = format!("nothing was reserved or started: {} does the same", run.id);
             poll.batch.records.push(JournalRecord::Run {
-                run: same.run,
+                run: proposal.run,
                 state: RunOutcome::Withdrawn,
                 text,
                 unresolved: None,
@@ -132,7 +131,10 @@ impl ClusterEngine {
 
     /// Returns the proposal that is waiting for approval.
     pub(super) fn proposal_status(&self, now: ClockReading) -> Option<status::ProposedRun> {
-        let proposal = self.runs.proposals.current.as_ref().filter(|proposal| now.mono < proposal.until)?;
+        let proposal = self.runs.proposals.current.as_ref()?;
+        if now.mono >= proposal.until {
+            return None;
+        }
         Some(status::ProposedRun {
             run: proposal.run.clone(),
             playbook: proposal.playbook.clone(),
@@ -147,20 +149,19 @@ impl ClusterEngine {
         if self.runs.current.as_ref().is_some_and(|current| current.id == run) {
             return Some(CommandReply::Started { run: run.to_owned() });
         }
-        let is_pending = |proposal: &&PendingProposal| proposal.run == run && poll.now.mono < proposal.until;
-        let Some(proposal) = self.runs.proposals.current.as_ref().filter(is_pending).cloned() else {
-            let text = format!("{run} does not wait for an approval: it is over, or was never proposed");
-            return Some(CommandReply::Refused(text));
+        let proposal = match &self.runs.proposals.current {
+            Some(proposal) if proposal.run == run && poll.now.mono < proposal.until => proposal.clone(),
+            _ => {
+                let text = format!("{run} does not wait for an approval: it is over, or was never proposed");
+                return Some(CommandReply::Refused(text));
+            }
         };
-        let waive_for = false;
-        let pass_limits = false;
-        let by_name = false;
         let operator = OperatorRequest {
             by: by.clone(),
             requested_at: proposal.since,
-            waive_for,
-            pass_limits,
-            is_explicit: by_name,
+            waive_for: false,
+            pass_limits: false,
+            is_explicit: false,
         };
         let request = RecoveryRequest {
             cluster: self.id.clone(),
@@ -175,16 +176,14 @@ impl ClusterEngine {
         };
         self.runs.proposals.current = None;
         let run = self.begin_run(proposal.run, &chosen.evaluation, Some(operator), poll);
-        let waive_for = false;
-        let pass_limits = false;
-        let order = RecordedCommand::Recover {
+        let command = RecordedCommand::Recover {
             run: run.clone(),
             playbook: proposal.playbook,
             node: proposal.node,
-            skip_wait: waive_for,
-            ignore_limits: pass_limits,
+            skip_wait: false,
+            ignore_limits: false,
         };
-        poll.batch.records.push(JournalRecord::Command { operator: by, command: order });
+        poll.batch.records.push(JournalRecord::Command { operator: by, command });
         self.reply_when_stored(poll.batch.id, id, CommandReply::Started { run });
         None
     }

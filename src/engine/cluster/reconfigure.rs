@@ -84,10 +84,13 @@ impl ClusterEngine {
             let text = "the configuration no longer asks for it".to_owned();
             self.outbox.records.push(finding_record(&key, false, false, text));
         }
-        (self.settings, self.policy.mode, self.policy.playbooks) = (settings, mode, playbooks);
+        self.settings = settings;
+        self.policy.mode = mode;
+        self.policy.playbooks = playbooks;
         self.withdraw_disallowed_proposal();
         // Limit usage depends on the playbooks.
         self.status.limits = Arc::default();
-        (self.schedule.dirty, self.schedule.quiet) = (true, false);
+        self.schedule.dirty = true;
+        self.schedule.quiet = false;
     }
 }

@@ -83,91 +83,46 @@ impl ClusterEngine {
         let now = poll.now;
         let Some(mut run) = self.runs.current.take() else { return };
         // If the playbook was changed or removed since the run began, the run starts nothing more.
-        let is_unchanged = |candidate: &&PlaybookEvaluation| candidate.playbook.source == run.playbook.source;
-        let evaluation = evaluations
-            .iter()
-            .find(|candidate| run.is_for(&candidate.playbook.name, &candidate.node))
-            .filter(is_unchanged);
-        let changed = evaluation.is_none().then(|| {
-            let reason = reason!("the configuration has changed {playbook}", playbook = run.playbook.name);
-            Blocker::not_triggered(reason, UnblockCondition::NodeStateChange)
-        });
-        let blockers: &[Blocker] =
-            evaluation.map_or(changed.as_slice(), |evaluation| &evaluation.check_results.blockers);
+        let evaluation =
+            match evaluations.iter().find(|candidate| run.is_for(&candidate.playbook.name, &candidate.node)) {
+                Some(evaluation) if evaluation.playbook.source == run.playbook.source => Some(evaluation),
+                _ => None,
+            };
+        let blocker: Option<Blocker> = match evaluation {
+            Some(evaluation) => evaluation.check_results.blockers.first().cloned(),
+            None => {
+                let reason = reason!("the configuration has changed {playbook}", playbook = run.playbook.name);
+                Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
+            }
+        };
         let next = match &run.phase {
             RunPhase::Reserving { .. } => Some(run),
-            RunPhase::Announced { until, .. } => match (blockers.first(), evaluation) {
+            RunPhase::Announced { until, .. } => match (&blocker, evaluation) {
                 (None, Some(_)) if now.mono < *until => Some(run),
                 (None, Some(evaluation)) => {
                     run.start_preflight(&evaluation.required_probes, now.mono, &mut poll.output);
                     Some(run)
                 }
-                (blocker, _) => self.abandon_run(
-                    &run,
-                    blocker.map_or_else(|| "its finding is gone".to_owned(), ToString::to_string),
-                    poll,
-                ),
+                (Some(blocker), _) => self.abandon_run(&run, blocker.to_string(), poll),
+                (None, None) => self.abandon_run(&run, "its finding is gone".to_owned(), poll),
             },
             RunPhase::Preflight { probes } => match self.check_preflight_complete(probes, &run) {
                 Err(_) if now.mono.since(run.preflight_at) < preflight_timeout(probes) => Some(run),
-                Ok(()) if blockers.is_empty() => self.reserve_step(run, evaluation, poll),
                 Err((target, kind)) => {
                     let within = HumanDuration(preflight_timeout(probes));
                     let reason = format!("no fresh answer of {target} to {} within {within}", kind.name());
                     self.abandon_run(&run, reason, poll)
                 }
-                Ok(()) => {
-                    let reason = blockers.first().map(ToString::to_string).unwrap_or_default();
-                    self.abandon_run(&run, reason, poll)
-                }
+                Ok(()) => match &blocker {
+                    Some(blocker) => self.abandon_run(&run, blocker.to_string(), poll),
+                    None => self.reserve_step(run, evaluation, poll),
+                },
             },
-            RunPhase::Durable => match (blockers.first(), run.action().cloned()) {
-                (None, Some(action))
-                    if now.mono.since(run.preflight_at) < PREFLIGHT_TTL
-                        || !self.policy.guards.requires_fresh_data() =>
-                {
-                    let machine = self.view(poll).get::<TalosMachine>(&run.target_node);
-                    run.boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
-                    let action = self.resolve_action(action, &run.target_node, poll);
-                    self.watch_for_harm(&run, &action, poll);
-                    self.dispatch_step(&run, run.step, action, poll);
-                    run.phase = RunPhase::Running { started: now.mono };
-                    Some(run)
-                }
-                (blocker, _) => {
-                    let late = || format!("the journal took longer than {}", HumanDuration(PREFLIGHT_TTL));
-                    let reason = blocker.map_or_else(late, ToString::to_string);
-                    let withdrawn = StepOutcome::Withdrawn(reason.clone());
-                    self.history.ledger.record_outcome(&run.id, &withdrawn);
-                    poll.batch.outcomes.push((run.step_id(&self.id, run.step), withdrawn));
-                    let text = format!("reserved and not started: {reason}");
-                    poll.batch.records.push(JournalRecord::Run {
-                        run: run.id.clone(),
-                        state: RunOutcome::Withdrawn,
-                        text,
-                        unresolved: None,
-                    });
-                    None
-                }
-            },
+            RunPhase::Durable => self.start_reserved_step(run, blocker.as_ref(), poll),
             RunPhase::Running { started } => {
                 let deadline = run.action().map(Action::response_timeout).unwrap_or_default() + REPORT_GRACE_PERIOD;
                 if now.mono.since(*started) > deadline {
-                    let step = run.step_id(&self.id, run.step);
-                    let reason = format!("no end was reported within {}", HumanDuration(deadline));
-                    let action = self.runs.in_flight.remove(&step).unwrap_or_default();
-                    let outcome = StepOutcome::Unknown(reason);
-                    let id = run.id.clone();
-                    let recorded = outcome.clone();
-                    poll.batch.records.push(JournalRecord::Outcome {
-                        run: id,
-                        step: step.clone(),
-                        action,
-                        outcome: recorded,
-                    });
-                    self.history.ledger.record_outcome(&run.id, &outcome);
-                    poll.batch.outcomes.push((step, outcome));
-                    run.phase = RunPhase::Ended { at: now.mono };
+                    self.end_unreported_step(&mut run, deadline, poll);
                 }
                 Some(run)
             }
@@ -175,6 +130,67 @@ impl ClusterEngine {
             RunPhase::Verifying { .. } => self.verify_run(run, poll),
         };
         self.runs.current = next;
+    }
+
+    /// Dispatches the reserved step, or withdraws it if a check now blocks it or the preflight is too old.
+    fn start_reserved_step(
+        &mut self,
+        mut run: ActiveRun,
+        blocker: Option<&Blocker>,
+        poll: &mut PollContext,
+    ) -> Option<ActiveRun> {
+        let now = poll.now;
+        if let Some(blocker) = blocker {
+            self.withdraw_reserved_step(&run, blocker.to_string(), poll);
+            return None;
+        }
+        let is_fresh = now.mono.since(run.preflight_at) < PREFLIGHT_TTL || !self.policy.guards.requires_fresh_data();
+        let action = match run.action() {
+            Some(action) if is_fresh => action.clone(),
+            _ => {
+                let reason = format!("the journal took longer than {}", HumanDuration(PREFLIGHT_TTL));
+                self.withdraw_reserved_step(&run, reason, poll);
+                return None;
+            }
+        };
+        let machine = self.view(poll).get::<TalosMachine>(&run.target_node);
+        run.boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
+        let action = self.resolve_action(action, &run.target_node, poll);
+        self.watch_for_harm(&run, &action, poll);
+        self.dispatch_step(&run, run.step, action, poll);
+        run.phase = RunPhase::Running { started: now.mono };
+        Some(run)
+    }
+
+    /// Records that a reserved step will not start.
+    fn withdraw_reserved_step(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) {
+        let withdrawn = StepOutcome::Withdrawn(reason.clone());
+        self.history.ledger.record_outcome(&run.id, &withdrawn);
+        poll.batch.outcomes.push((run.step_id(&self.id, run.step), withdrawn));
+        let text = format!("reserved and not started: {reason}");
+        poll.batch.records.push(JournalRecord::Run {
+            run: run.id.clone(),
+            state: RunOutcome::Withdrawn,
+            text,
+            unresolved: None,
+        });
+    }
+
+    /// Ends a step whose end was not reported within `deadline`. Its outcome is unknown.
+    fn end_unreported_step(&mut self, run: &mut ActiveRun, deadline: std::time::Duration, poll: &mut PollContext) {
+        let step = run.step_id(&self.id, run.step);
+        let reason = format!("no end was reported within {}", HumanDuration(deadline));
+        let action = self.runs.in_flight.remove(&step).unwrap_or_default();
+        let outcome = StepOutcome::Unknown(reason);
+        poll.batch.records.push(JournalRecord::Outcome {
+            run: run.id.clone(),
+            step: step.clone(),
+            action,
+            outcome: outcome.clone(),
+        });
+        self.history.ledger.record_outcome(&run.id, &outcome);
+        poll.batch.outcomes.push((step, outcome));
+        run.phase = RunPhase::Ended { at: poll.now.mono };
     }
 
     /// Checks that every preflight probe has returned since it was requested. A run that takes nothing down does not
@@ -251,9 +267,7 @@ impl ClusterEngine {
             passed_checks: evaluation.map(|evaluation| evaluation.check_results.passed_messages()).unwrap_or_default(),
             unproven: !run.playbook.proof.is_sufficient(),
         });
-        let Some((index, action)) =
-            mutating_index.and_then(|index| Some((index, run.playbook.steps.get(index)?.clone())))
-        else {
+        let Some(index) = mutating_index else {
             let unresolved = Some(self.history.escalations.record_read_only_run(&run.playbook, &run.target_node));
             let text = "it saves logs, and changes nothing".to_owned();
             poll.batch.records.push(JournalRecord::Run {
@@ -264,6 +278,7 @@ impl ClusterEngine {
             });
             return None;
         };
+        let action = run.playbook.steps[index].clone();
         run.step = index;
         run.phase = RunPhase::Reserving { batch: poll.batch.id };
         let reservation = Reservation {
@@ -298,7 +313,8 @@ impl ClusterEngine {
     /// Dispatches the harmless steps in `from..to`, which need no reservation.
     fn start_harmless(&mut self, run: &ActiveRun, from: usize, to: usize, poll: &mut PollContext) {
         for index in from..to {
-            if let Some(action) = run.playbook.steps.get(index).filter(|action| action.class() == ActionClass::Harmless)
+            if let Some(action) = run.playbook.steps.get(index)
+                && action.class() == ActionClass::Harmless
             {
                 self.dispatch_step(run, index, action.clone(), poll);
             }
@@ -321,8 +337,8 @@ impl ClusterEngine {
             Action::Vm { operation, location: None, deadline } => {
                 let view = self.view(poll);
                 let vm = view.get::<VirtualMachine>(target_node).ok();
-                let at = vm.map(|vm| VmLocation { host: vm.host.clone(), id: vm.id });
-                Action::Vm { operation, location: at, deadline }
+                let location = vm.map(|vm| VmLocation { host: vm.host.clone(), id: vm.id });
+                Action::Vm { operation, location, deadline }
             }
             resolved => resolved,
         }

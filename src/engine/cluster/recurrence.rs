@@ -51,14 +51,14 @@ impl RecentRepairs {
     pub(crate) fn find_unconfirmed(
         &self,
         playbook: &str,
-        may_last: impl Fn(&FindingKey) -> bool,
+        may_be_active: impl Fn(&FindingKey) -> bool,
     ) -> Option<(&str, FindingKey)> {
-        let repairs = self.0.iter().filter(|repair| repair.playbook.name == playbook);
-        repairs
-            .filter_map(|repair| {
-                Some((repair.run.as_str(), repair.playbook.verify.finding_keys(&repair.node).find(&may_last)?))
-            })
-            .next()
+        for repair in self.0.iter().filter(|repair| repair.playbook.name == playbook) {
+            if let Some(finding) = repair.playbook.verify.finding_keys(&repair.node).find(&may_be_active) {
+                return Some((repair.run.as_str(), finding));
+            }
+        }
+        None
     }
 
     /// Removes and returns the repairs whose finding has recurred. `open_since` returns when a finding opened.
@@ -71,11 +71,9 @@ impl RecentRepairs {
         let mut recurrences = Vec::new();
         self.0.retain(|repair| {
             let recurred = repair.playbook.verify.finding_keys(&repair.node).find(|key| open_since(key).is_some());
-            let recurred =
-                recurred.map(|finding| Recurrence { run: repair.run.clone(), finding, after: now.since(repair.at) });
-            let lasts = recurred.is_none();
-            recurrences.extend(recurred);
-            lasts
+            let Some(finding) = recurred else { return true };
+            recurrences.push(Recurrence { run: repair.run.clone(), finding, after: now.since(repair.at) });
+            false
         });
         recurrences
     }

@@ -6,8 +6,7 @@
 //! the ready API servers is stable: the first stays first while it is ready, even if another is slightly faster. One
 //! failed probe makes a server *suspect*: others are preferred, but it is dropped only when a finding confirms the
 //! fault. A dropped server rejoins only after [`REJOIN_AFTER`]. A short failure therefore moves no client that is
-//! connected to that server. A server in an unknown state neither joins nor leaves. The API fallback (`lifeline`) uses
-//! the route.
+//! connected to that server. A server in an unknown state neither joins nor leaves. The API fallback uses the route.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,7 +56,7 @@ impl RouteSelector {
             announced: ready.first().cloned(),
             route: ApiRoute {
                 direct: saved.direct,
-                direct_since: saved.direct_since.filter(|_| saved.direct),
+                direct_since: if saved.direct { saved.direct_since } else { None },
                 ready,
                 suspect: Vec::new(),
             },
@@ -95,7 +94,7 @@ impl RouteSelector {
             self.route.direct = false;
         }
         if self.route.direct != was_direct {
-            self.route.direct_since = self.route.direct.then_some(view.wall);
+            self.route.direct_since = if self.route.direct { Some(view.wall) } else { None };
         }
         self.describe_change(was_direct)
     }
@@ -108,12 +107,12 @@ impl RouteSelector {
     ) {
         let readiness_of = |node: &NodeName| readiness.get(node).copied().unwrap_or(ServerReadiness::NotReady);
         let latency = |node: &NodeName| match readiness_of(node) {
-            ServerReadiness::Ready(took) => took,
+            ServerReadiness::Ready(latency) => latency,
             _ => Duration::MAX,
         };
         let (retained, failed) = std::mem::take(&mut self.route.ready)
             .into_iter()
-            .partition(|n| readiness_of(n) != ServerReadiness::NotReady);
+            .partition(|node| readiness_of(node) != ServerReadiness::NotReady);
         let suspects: Vec<NodeName> = std::mem::take(&mut self.route.suspect).into_iter().chain(failed).collect();
         let ready: &mut Vec<NodeName> = &mut self.route.ready;
         let suspect = &mut self.route.suspect;

@@ -157,5 +157,8 @@ pub(crate) fn check_probed_since<'a>(
 ) -> Result<(), (ProbeTarget, ProbeKind)> {
     let outstanding =
         probes.find(|(target, kind)| store.latest(target, *kind).is_none_or(|observation| observation.sent_at < since));
-    outstanding.map_or(Ok(()), |missing| Err(missing.clone()))
+    match outstanding {
+        Some(missing) => Err(missing.clone()),
+        None => Ok(()),
+    }
 }

@@ -27,7 +27,7 @@ pub(crate) struct TrackedFinding {
     pub(crate) since: UnixMs,
     /// When the condition began according to its evidence, and when it was last severe. `None` unless open or pending.
     began: Option<(SignedMonotonicTime, SignedMonotonicTime)>,
-    traits: CausalFlags,
+    causal_flags: CausalFlags,
     /// Every finding that has explained this one since it last opened. Bounded by the cluster's rules and nodes.
     pub(crate) causes: BTreeSet<FindingKey>,
     recurrences: RecurrenceTracker,
@@ -58,7 +58,7 @@ impl TrackedFinding {
             unverified_since: None,
             since: UnixMs::default(),
             began: None,
-            traits: CausalFlags::default(),
+            causal_flags: CausalFlags::default(),
             causes: BTreeSet::new(),
             recurrences: RecurrenceTracker::default(),
             text: String::new(),
@@ -68,7 +68,7 @@ impl TrackedFinding {
             unknown_since: None,
             was_clear: false,
             is_raised: false,
-            flaps: rule.has_tag(RuleTag::Intermittent).then(FlapTracker::default),
+            flaps: if rule.has_tag(RuleTag::Intermittent) { Some(FlapTracker::default()) } else { None },
         }
     }
 
@@ -88,8 +88,8 @@ impl TrackedFinding {
 
     /// Returns this finding's node in the causal graph.
     pub(crate) fn causal_node<'a>(&self, key: &'a FindingKey) -> CausalNode<'a> {
-        let (began, acute) = self.began.unwrap_or_default();
-        CausalNode { key, rule: self.rule, onset: began, acute_at: acute, flags: self.traits }
+        let (onset, acute_at) = self.began.unwrap_or_default();
+        CausalNode { key, rule: self.rule, onset, acute_at, flags: self.causal_flags }
     }
 
     /// Returns the last evidence if the finding has recurred repeatedly. For findings that are closed now.
@@ -110,7 +110,8 @@ impl TrackedFinding {
 
     /// Returns when the condition was last seen, if the finding is open only because it has been unknown since.
     pub(crate) fn last_seen(&self) -> Option<ClockReading> {
-        (self.is_persistent() && self.unknown.is_some() && self.unverified_since.is_none()).then_some(self.last_seen_at)
+        let is_unobserved = self.is_persistent() && self.unknown.is_some() && self.unverified_since.is_none();
+        if is_unobserved { Some(self.last_seen_at) } else { None }
     }
 
     /// Returns how long the verdict has been unknown.
@@ -122,11 +123,11 @@ impl TrackedFinding {
     /// until it opens. One that was present at the first evaluation, or the first after a gap, is unknown until it
     /// opens.
     pub(crate) fn unknown_reason(&self) -> Option<UnknownReason> {
-        let early = || {
-            let is_pending = !self.was_clear && self.debouncer.pending_since().is_some();
-            is_pending.then(|| UnknownReason::Pending(self.text.clone()))
-        };
-        self.unknown.clone().or_else(early)
+        let is_pending = !self.was_clear && self.debouncer.pending_since().is_some();
+        if self.unknown.is_none() && is_pending {
+            return Some(UnknownReason::Pending(self.text.clone()));
+        }
+        self.unknown.clone()
     }
 
     /// Whether a fault is raised now but has not lasted long enough to open.
@@ -151,7 +152,9 @@ impl TrackedFinding {
 
     /// Discards the flaps and recurrences before `at`, when their cause was repaired.
     pub(crate) fn forget_before(&mut self, at: MonotonicTime) {
-        self.flaps.iter_mut().for_each(|flaps| flaps.forget_before(at));
+        if let Some(flaps) = &mut self.flaps {
+            flaps.forget_before(at);
+        }
         self.recurrences.forget_before(at);
     }
 
@@ -172,7 +175,7 @@ impl TrackedFinding {
             RuleVerdict::Clear => (DebounceSignal::Clear, None),
             RuleVerdict::Unknown(reason) => (DebounceSignal::Unknown, Some(reason)),
         };
-        self.unknown_since = unknown.as_ref().map(|_| self.unknown_since.unwrap_or(now.mono));
+        self.unknown_since = if unknown.is_some() { Some(self.unknown_since.unwrap_or(now.mono)) } else { None };
         self.unknown = unknown;
         self.is_raised = signal == DebounceSignal::Raised;
         match signal {
@@ -182,12 +185,13 @@ impl TrackedFinding {
         }
         let was_open = self.open_since().is_some();
         // defib's own observations take precedence.
-        let unverified =
-            unverified.filter(|_| self.debouncer.open_since().or(self.early_debouncer.open_since()).is_none());
-        self.unverified_since = unverified.map(|evidence| {
+        let is_observed = self.debouncer.open_since().is_some() || self.early_debouncer.open_since().is_some();
+        if !is_observed && let Some(evidence) = unverified {
             self.apply_evidence(evidence, now);
-            self.unverified_since.unwrap_or(now.mono)
-        });
+            self.unverified_since.get_or_insert(now.mono);
+        } else {
+            self.unverified_since = None;
+        }
         if self.debouncer.update(signal, timing, now.mono) == Some(DebounceTransition::Closed) {
             self.closed_at = Some(now);
         }
@@ -203,25 +207,24 @@ impl TrackedFinding {
             _ => None,
         };
         if self.open_since().or(self.debouncer.pending_since()).is_none() {
-            (self.began, self.traits) = (None, CausalFlags::default());
+            self.began = None;
+            self.causal_flags = CausalFlags::default();
         }
         record
     }
 
-    fn apply_evidence(
-        &mut self,
-        Evidence { text, onset_age: began_ago, acute_age: acute_ago, causal_flags: traits }: Evidence,
-        now: ClockReading,
-    ) {
+    fn apply_evidence(&mut self, Evidence { text, onset_age, acute_age, causal_flags }: Evidence, now: ClockReading) {
         let moment = SignedMonotonicTime::from(now.mono);
-        let reported_start = moment.before(began_ago);
+        let reported_start = moment.before(onset_age);
         let (began, acute) = self.began.unwrap_or((reported_start, reported_start));
         // A sliding window's start time is only trusted until the finding opens.
         let began = if self.is_persistent() { began } else { began.min(reported_start) };
-        self.began = Some((began, acute_ago.map_or(acute, |ago| acute.max(moment.before(ago)))));
+        self.began = Some((began, acute_age.map_or(acute, |ago| acute.max(moment.before(ago)))));
         // A slow leader loses leadership, so remember that it was the leader.
-        self.traits = CausalFlags { leader_fault: traits.leader_fault || self.traits.leader_fault, ..traits };
-        (self.text, self.last_seen_at) = (text, now);
+        self.causal_flags =
+            CausalFlags { leader_fault: causal_flags.leader_fault || self.causal_flags.leader_fault, ..causal_flags };
+        self.text = text;
+        self.last_seen_at = now;
     }
 
     fn on_open(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
@@ -243,11 +246,11 @@ impl TrackedFinding {
 }
 
 /// Builds the record of a finding that opened or closed.
-pub(crate) fn finding_record(key: &FindingKey, opened: bool, transient: bool, text: String) -> JournalRecord {
+pub(crate) fn finding_record(key: &FindingKey, opened: bool, flapping: bool, text: String) -> JournalRecord {
     JournalRecord::Finding {
         key: key.clone(),
         opened,
-        flapping: transient,
+        flapping,
         text,
         vm_id: None,
         busiest_guest_id: None,
@@ -267,7 +270,8 @@ pub(crate) struct FindingTable {
 impl FindingTable {
     /// Builds the table from entries ordered from the lowest layer up.
     pub(crate) fn new(entries: Vec<(FindingKey, TrackedFinding)>) -> FindingTable {
-        let mut by_key: Vec<(FindingKey, usize)> = entries.iter().map(|(key, _)| key.clone()).zip(0..).collect();
+        let mut by_key: Vec<(FindingKey, usize)> =
+            entries.iter().enumerate().map(|(index, (key, _))| (key.clone(), index)).collect();
         by_key.sort();
         FindingTable { entries, by_key: by_key.into_iter().map(|(_, index)| index).collect() }
     }
@@ -305,12 +309,13 @@ impl FindingTable {
         };
         let due: Vec<usize> =
             (0..self.entries.len()).filter(|&index| self.entries.get(index).is_some_and(explains)).collect();
-        let open = |index: usize| {
-            let (key, tracked) = self.entries.get_mut(index)?;
+        let mut records = Vec::new();
+        for index in due {
+            let (key, tracked) = &mut self.entries[index];
             tracked.early_debouncer.update(DebounceSignal::Raised, DebounceTiming::from_millis(0, 0), now.mono);
-            Some(tracked.on_open(key, now))
-        };
-        due.into_iter().filter_map(open).collect()
+            records.push(tracked.on_open(key, now));
+        }
+        records
     }
 
     /// Returns the open findings that were not observed recently and are contradicted, each with the fault that masks
@@ -318,9 +323,10 @@ impl FindingTable {
     /// same or a lower layer, masks this one. A warning is not in doubt if it is still observed on another node, or was
     /// observed until that fault began.
     pub(crate) fn contradicted(&self) -> impl Iterator<Item = (&FindingKey, Option<&FindingKey>)> {
-        let is_observed = move |tracked: &TrackedFinding| tracked.is_persistent() && tracked.unknown.is_none();
-        let contradicted = move |(key, tracked): (&'_ FindingKey, &'_ TrackedFinding)| {
-            let last = tracked.last_seen()?;
+        let is_observed = |tracked: &TrackedFinding| tracked.is_persistent() && tracked.unknown.is_none();
+        let mut contradicted = Vec::new();
+        for (key, tracked) in self.iter() {
+            let Some(last) = tracked.last_seen() else { continue };
             let is_warning = !tracked.rule.class.is_failure();
             let same_rule =
                 || self.entries.iter().filter(|(peer, _)| peer.rule == key.rule && peer.subject != key.subject);
@@ -341,9 +347,11 @@ impl FindingTable {
             let masked_by = self.entries.iter().find(masks).map(|(peer, _)| peer);
             let is_confirmed = is_warning && same_rule().any(|(_, peer)| is_observed(peer));
             let is_contradicted = masked_by.is_some() || same_rule().any(|(_, peer)| closed_since(peer));
-            (is_contradicted && !is_confirmed).then_some(masked_by)
-        };
-        self.iter().filter_map(move |(key, tracked)| Some((key, contradicted((key, tracked))?)))
+            if is_contradicted && !is_confirmed {
+                contradicted.push((key, masked_by));
+            }
+        }
+        contradicted.into_iter()
     }
 
     /// Returns the keys of the entries that match `condition`, in key order.

@@ -26,11 +26,10 @@ impl ClusterEngine {
     fn interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
         let left_stopped = kubelet_left_stopped::RULE.finding_key(&run.target_node);
         let open = self.tracked.get(&left_stopped).is_some_and(|entry| entry.debouncer.open_since().is_some());
-        let restart = self
-            .history
-            .ledger
-            .interrupted_restart(&self.id, &run.target_node, now)
-            .filter(|entry| open && entry.run == run.id)?;
+        let restart = self.history.ledger.interrupted_restart(&self.id, &run.target_node, now)?;
+        if !open || restart.run != run.id {
+            return None;
+        }
         Some(format!("Talos stopped {} on {} and did not start it again", restart.service.id(), run.target_node))
     }
 
@@ -46,12 +45,15 @@ impl ClusterEngine {
     fn unhealthy_vip_holder(&self, run: &ActiveRun, view: &ClusterView<'_>) -> Option<(NodeName, MonotonicTime)> {
         let since = self.tracked.get(&on_sick_node::RULE.finding_key(&run.target_node))?.debouncer.confirmed_since()?;
         let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
-        let holder = view.vip_holder().filter(|holder| !is_ready(holder))?;
+        let holder = view.vip_holder()?;
+        if is_ready(holder) {
+            return None;
+        }
         let mut node_findings =
             run.playbook.verify.finding_keys(&run.target_node).filter(|key| key.subject.node().is_some());
         let restores_api = matches!(run.playbook.trigger.finding.layer(), StackLayer::Apiserver | StackLayer::Vip);
-        (restores_api && is_ready(&run.target_node) && node_findings.all(|key| self.is_cleared(&key)))
-            .then(|| (holder.clone(), since))
+        let is_restored = restores_api && is_ready(&run.target_node) && node_findings.all(|key| self.is_cleared(&key));
+        if is_restored { Some((holder.clone(), since)) } else { None }
     }
 
     /// A pending or unknown finding does not count as cleared.
@@ -74,13 +76,12 @@ impl ClusterEngine {
             return None;
         }
         let spec = &run.playbook.verify;
-        let findings = spec.describe(&run.target_node);
         let view = self.view(poll);
         let probes = self.verification_probes(&run, poll);
         let cleared = spec.finding_keys(&run.target_node).all(|key| self.is_cleared(&key))
             && check_probed_since(&self.observed.store, probes.iter(), ended).is_ok();
         let booted = has_booted(view, &run, ended);
-        if let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view).filter(|_| booted) {
+        if booted && let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view) {
             self.history.unhealthy_vip_since = Some(since);
             if run.playbook.trigger.finding.layer() != StackLayer::Vip {
                 self.history.recent_repairs.add(&run.id, &run.playbook, &run.target_node, now.mono);
@@ -103,21 +104,7 @@ impl ClusterEngine {
                 run.phase = RunPhase::Verifying { ended, clear_since: None };
                 return Some(run);
             }
-            let mut text = format!("{findings} did not end within {} after the step", HumanDuration(spec.within));
-            if let Some(shortfall) = shortfall.filter(|_| cleared) {
-                text = format!("{} {shortfall} {} after the step", run.target_node, HumanDuration(spec.within));
-            }
-            if let Some(next) = &run.playbook.on_failure {
-                text.push_str(&format!("; next level: {next}"));
-            }
-            let unresolved = Some(self.history.escalations.record_failure(&run.playbook, &run.target_node));
-            self.history.ledger.record_effect(&run.id, RunEffect::Ineffective);
-            poll.batch.records.push(JournalRecord::Run {
-                run: run.id.clone(),
-                state: RunOutcome::Failed,
-                text,
-                unresolved,
-            });
+            self.record_failed_run(&run, if cleared { shortfall } else { None }, poll);
             return None;
         }
         let since = *clear_since.get_or_insert(now.mono);
@@ -125,27 +112,7 @@ impl ClusterEngine {
             run.phase = RunPhase::Verifying { ended, clear_since };
             return Some(run);
         }
-        let took = since.since(ended);
-        let mut text = if took < IMMEDIATE {
-            format!("gone at once: {findings}")
-        } else {
-            format!(
-                "gone {} after the action, and not back for {}: {findings}",
-                HumanDuration(took),
-                HumanDuration(spec.steady_for)
-            )
-        };
-        let close_delay = spec.cleared.iter().map(|rule| self.timing(rule).close_after).max().unwrap_or_default();
-        if let Some(settle_time) = run
-            .action()
-            .map(Action::settle_time)
-            .filter(|settle_time| took > *settle_time + close_delay + INFREQUENT_INTERVAL)
-        {
-            text.push_str(&format!(
-                ". The action takes {} to work, so something else may have helped",
-                HumanDuration(settle_time)
-            ));
-        }
+        let text = self.describe_recovery(&run, since.since(ended));
         self.history.recent_repairs.add(&run.id, &run.playbook, &run.target_node, now.mono);
         poll.batch.records.push(JournalRecord::Run {
             run: run.id.clone(),
@@ -154,6 +121,52 @@ impl ClusterEngine {
             unresolved: None,
         });
         None
+    }
+
+    /// Records a run that did not help. `shortfall` is why the node is not serving although the findings have cleared.
+    fn record_failed_run(&mut self, run: &ActiveRun, shortfall: Option<&str>, poll: &mut PollContext) {
+        let spec = &run.playbook.verify;
+        let findings = spec.describe(&run.target_node);
+        let mut text = match shortfall {
+            Some(shortfall) => format!("{} {shortfall} {} after the step", run.target_node, HumanDuration(spec.within)),
+            None => format!("{findings} did not end within {} after the step", HumanDuration(spec.within)),
+        };
+        if let Some(next) = &run.playbook.on_failure {
+            text.push_str(&format!("; next level: {next}"));
+        }
+        let unresolved = Some(self.history.escalations.record_failure(&run.playbook, &run.target_node));
+        self.history.ledger.record_effect(&run.id, RunEffect::Ineffective);
+        poll.batch.records.push(JournalRecord::Run {
+            run: run.id.clone(),
+            state: RunOutcome::Failed,
+            text,
+            unresolved,
+        });
+    }
+
+    /// Describes a successful run whose findings cleared `elapsed` after its step.
+    fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
+        let spec = &run.playbook.verify;
+        let findings = spec.describe(&run.target_node);
+        let mut text = if elapsed < IMMEDIATE {
+            format!("gone at once: {findings}")
+        } else {
+            format!(
+                "gone {} after the action, and not back for {}: {findings}",
+                HumanDuration(elapsed),
+                HumanDuration(spec.steady_for)
+            )
+        };
+        let close_delay = spec.cleared.iter().map(|rule| self.timing(rule).close_after).max().unwrap_or_default();
+        if let Some(settle_time) = run.action().map(Action::settle_time)
+            && elapsed > settle_time + close_delay + INFREQUENT_INTERVAL
+        {
+            text.push_str(&format!(
+                ". The action takes {} to work, so something else may have helped",
+                HumanDuration(settle_time)
+            ));
+        }
+        text
     }
 }
 
@@ -169,17 +182,22 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
     let unready = view.get::<ApiserverStatus>(&run.target_node).is_ok_and(|server| !server.ready);
     // The VIP was moved because that node is not ready.
     let unready = unready && run.playbook.trigger.finding.layer() != StackLayer::Vip;
-    voter_state::is_starting(view, &run.target_node)
-        .then_some("still waits for its etcd")
-        .or(unready.then_some("still fails /readyz"))
+    if voter_state::is_starting(view, &run.target_node) {
+        Some("still waits for its etcd")
+    } else if unready {
+        Some("still fails /readyz")
+    } else {
+        None
+    }
 }
 
 /// Whether a requested reboot has happened: a boot time read after the step must be later by more than clock
 /// corrections explain. Always `true` for other steps and for machines that do not report their boot time.
 fn has_booted(view: ClusterView<'_>, run: &ActiveRun, ended: MonotonicTime) -> bool {
-    let (true, Some(previous_boot)) = (run.action().is_some_and(Action::boots_machine), run.boot_time_s) else {
+    if !run.action().is_some_and(Action::boots_machine) {
         return true;
-    };
+    }
+    let Some(previous_boot) = run.boot_time_s else { return true };
     let ProbeLookup::Fresh(observation) = view.lookup_node(&run.target_node, ProbeKind::TalosMachine) else {
         return false;
     };

@@ -1,5 +1,5 @@
-//! Component of the `curable` guard: a fault that begins on several nodes within a minute, or on most nodes within five, is
-//! not local to one node.
+//! Component of the `curable` guard: a fault that begins on several nodes within a minute, or on most nodes within
+//! five, is not local to one node.
 //!
 //! Its cause is something the nodes share, such as their clients, a load balancer, a webhook or the network. A restart
 //! does not fix it and often makes it worse (kubernetes 65954, 99602). The aftermath of such a fault is still repaired:
@@ -27,13 +27,10 @@ pub(super) fn check_fault_is_local(ctx: &CheckContext<'_>) -> Result<(), Blocker
     if ctx.operator.is_some() || !ctx.playbook.steps.iter().any(interrupts) {
         return Ok(());
     }
-    let skips_back_off = only_speeds_up_apiserver(ctx)
-        && (ctx
-            .playbook
-            .requirements
-            .iter()
-            .any(|requirement| requirement.check.name == back_off_remaining::CHECK.name)
-            || ctx.view.back_off(ctx.target_node).is_some());
+    let requires_back_off =
+        ctx.playbook.requirements.iter().any(|requirement| requirement.check.name == back_off_remaining::CHECK.name);
+    let skips_back_off =
+        only_speeds_up_apiserver(ctx) && (requires_back_off || ctx.view.back_off(ctx.target_node).is_some());
     if !ctx.similar_nodes.is_empty() && !skips_back_off {
         let reason = reason!(
             "the same began on {others} at about the same time, so the cause is not on {node}. Check what they share: load balancer, webhooks, network",
@@ -51,17 +48,9 @@ fn check_peers_not_overloaded(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     if ctx.playbook.trigger.finding.name != hung::RULE.name {
         return Ok(());
     }
-    let view = &ctx.view;
-    let overloaded = |node: &NodeName| match view.lookup_node(node, ProbeKind::Apiserver).failure() {
-        Some(ProbeFailure::Status { code: 429, .. }) => Some(true),
-        _ => view
-            .get::<ApiserverStatus>(node)
-            .ok()
-            .filter(|server| server.ready)
-            .map(|server| server.latency >= view.threshold_duration(&slow::RAISED_FROM)),
-    };
-    let mut others = view.nodes().iter().filter(|node| *node != ctx.target_node).filter_map(overloaded).peekable();
-    if others.peek().is_some() && others.all(|overloaded| overloaded) {
+    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
+    let overloaded: Vec<bool> = peers.filter_map(|node| is_overloaded(ctx, node)).collect();
+    if !overloaded.is_empty() && !overloaded.contains(&false) {
         let reason = reason!(
             "every API server that still answers is overloaded, and a restart would add to that. Slow down their clients first"
         );
@@ -70,17 +59,28 @@ fn check_peers_not_overloaded(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     Ok(())
 }
 
+/// Whether a node's API server is overloaded. `None` if it is neither ready nor throttling requests.
+fn is_overloaded(ctx: &CheckContext<'_>, node: &NodeName) -> Option<bool> {
+    let view = &ctx.view;
+    if let Some(ProbeFailure::Status { code: 429, .. }) = view.lookup_node(node, ProbeKind::Apiserver).failure() {
+        return Some(true);
+    }
+    match view.get::<ApiserverStatus>(node) {
+        Ok(server) if server.ready => Some(server.latency >= view.threshold_duration(&slow::RAISED_FROM)),
+        _ => None,
+    }
+}
+
 /// A timeout names no cause. But if it ends consecutive starts while etcd is serving, the cause persists.
 fn check_exit_message_not_repeated(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let node = ctx.target_node;
-    let Some((exit, ago)) = view.apiserver_exit(node).filter(|_| targets_apiserver_pod(ctx)) else { return Ok(()) };
-    let had_etcd = view
-        .store
-        .member_liveness
-        .get(node)
-        .serving_since
-        .is_some_and(|since| view.now.since(since) > ago + APISERVER_STARTUP_TIMEOUT);
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    let Some((exit, ago)) = view.apiserver_exit(node) else { return Ok(()) };
+    let serving_since = view.store.member_liveness.get(node).serving_since;
+    let had_etcd = serving_since.is_some_and(|since| view.now.since(since) > ago + APISERVER_STARTUP_TIMEOUT);
     if exit.cause == ExitCause::NoErrorLogged && had_etcd && view.store.apiserver_exits.is_repeated(node) {
         let reason = reason!(
             "the API server of {node} ends with the same words at each start, so the cause is not over: {said}",

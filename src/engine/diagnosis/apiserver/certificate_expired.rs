@@ -47,9 +47,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
             view.nodes().iter().any(|node| view.lookup_node(node, ProbeKind::Apiserver).failure().is_some());
         let renewed = |node| servers::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
         let clear = if was_open { view.nodes().iter().all(renewed) } else { any_failure };
-        return match clear {
-            true => RuleVerdict::Clear,
-            false => RuleVerdict::Unknown(reason!("defib has seen no API server's certificate yet").into()),
+        return if clear {
+            RuleVerdict::Clear
+        } else {
+            RuleVerdict::Unknown(reason!("defib has seen no API server's certificate yet").into())
         };
     }
     RuleVerdict::raised(format!("the API servers' certificates have expired on {}", expired.join(", ")))

@@ -58,24 +58,32 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let served = view.get::<Vec<ServerCertificate>>(node);
     // The API server is probed every second, so a renewed certificate is seen immediately.
     let newest = view.get::<ApiserverStatus>(node).map(|facts| facts.certificate_not_after);
-    let certificates = || served.iter().copied().flatten().filter(|certificate| certificate.server != TlsServer::Talos);
-    let lifetime = |server| {
-        certificates().find(|certificate| certificate.server == server).and_then(|certificate| certificate.lifetime)
+    let certificates: &[ServerCertificate] = match &served {
+        Ok(certificates) => certificates.as_slice(),
+        Err(_) => &[],
     };
-    let others = certificates()
-        .filter(|certificate| !matches!((&newest, certificate.server), (Ok(Some(_)), TlsServer::Apiserver)));
-    let expiries = newest.iter().flatten().map(|not_after| (TlsServer::Apiserver, *not_after));
-    let expiries: Vec<_> =
-        expiries.chain(others.map(|certificate| (certificate.server, certificate.not_after))).collect();
-    let describe_expiry = |(server, not_after): &(TlsServer, UnixMs)| {
-        // Whether an expired certificate is still in use is checked above, and defib never connects to the peer port.
-        if not_after.0 <= view.wall.0 && *server != TlsServer::EtcdPeers {
-            return None;
+    let mut expiries: Vec<(TlsServer, UnixMs)> = Vec::new();
+    if let Ok(Some(not_after)) = &newest {
+        expiries.push((TlsServer::Apiserver, *not_after));
+    }
+    for certificate in certificates {
+        let is_superseded = certificate.server == TlsServer::Apiserver && matches!(newest, Ok(Some(_)));
+        if certificate.server != TlsServer::Talos && !is_superseded {
+            expiries.push((certificate.server, certificate.not_after));
         }
-        let within = renewal_margin(within, lifetime(*server));
-        Some(format!("the certificate of its {} {}", server.name(), describe_expiry(*not_after, view.wall, within)?))
-    };
-    let expiring: Vec<_> = expiries.iter().filter_map(describe_expiry).collect();
+    }
+    let mut expiring: Vec<String> = Vec::new();
+    for &(server, not_after) in &expiries {
+        // Whether an expired certificate is still in use is checked above, and defib never connects to the peer port.
+        if not_after.0 <= view.wall.0 && server != TlsServer::EtcdPeers {
+            continue;
+        }
+        let certificate = certificates.iter().find(|certificate| certificate.server == server);
+        let margin = renewal_margin(within, certificate.and_then(|certificate| certificate.lifetime));
+        if let Some(expiry) = describe_expiry(not_after, view.wall, margin) {
+            expiring.push(format!("the certificate of its {} {}", server.name(), expiry));
+        }
+    }
     let knows_apiserver = expiries.iter().any(|(server, _)| *server == TlsServer::Apiserver);
     match (newest, served) {
         _ if !expiring.is_empty() => RuleVerdict::raised(expiring.join("; ")),

@@ -53,10 +53,11 @@ pub(super) fn assess_crash_loop(
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let starts = || view.store.windows.starts_since(node, name, view.now - START_WINDOW);
+    let Some(last) = starts().next_back() else { return RuleVerdict::Clear };
     // At its longest back-off, a loop has fewer starts than it needed to open.
-    let Some(last) = starts().next_back().filter(|_| was_open || starts().count() >= MIN_STARTS) else {
+    if !was_open && starts().count() < MIN_STARTS {
         return RuleVerdict::Clear;
-    };
+    }
     let is_running = containers.iter().any(|container| container.name == name && container.running);
     if is_running && view.now.since(last) >= STABLE_AFTER {
         return RuleVerdict::Clear;

@@ -50,10 +50,13 @@ const ABANDONED_LEASE_AGE: Duration = Duration::from_secs(24 * 3_600);
 
 /// Evaluates by the lease. Returns `None` if the lease proves nothing.
 fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
-    let mut reports = view.nodes().iter().filter_map(|node| view.get::<LeaderLeases>(node).ok()).peekable();
-    reports.peek()?;
+    let reports: Vec<&LeaderLeases> =
+        view.nodes().iter().filter_map(|node| view.get::<LeaderLeases>(node).ok()).collect();
+    if reports.is_empty() {
+        return None;
+    }
     let lease_duration = if view.one_shot { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
-    Some(match reports.filter_map(|leaders| leaders.renewed_ago(name)).min() {
+    Some(match reports.iter().filter_map(|leaders| leaders.renewed_ago(name)).min() {
         Some(ago) if ago >= ABANDONED_LEASE_AGE && !was_open => return None,
         Some(ago) if ago >= lease_duration => RuleVerdict::raised(format!(
             "{name} has not renewed its lease for {}: it works on no node",
@@ -68,13 +71,16 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<Ru
 fn assess_running_without_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
     let is_ready_long_enough =
         |node| view.store.windows.ready_since(node).is_some_and(|since| view.now.since(since) > LEASE_DURATION);
-    assess_lease(view, name, was_open).filter(|_| view.nodes().iter().all(is_ready_long_enough))
+    if !view.nodes().iter().all(is_ready_long_enough) {
+        return None;
+    }
+    assess_lease(view, name, was_open)
 }
 
 /// Raises if no machine runs a container of this name although some list one.
 pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open: bool) -> RuleVerdict {
     let mut exited = Vec::new();
-    let mut elsewhere = false;
+    let mut runs_elsewhere = false;
     let mut unknown = None;
     for node in view.nodes() {
         let containers = match view.get::<Vec<PodContainer>>(node) {
@@ -90,12 +96,12 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
                 return assess_running_without_lease(view, name, was_open).unwrap_or(RuleVerdict::Clear);
             }
             Some(_) => exited.push(node.as_str()),
-            None => elsewhere = true,
+            None => runs_elsewhere = true,
         }
     }
     match (unknown, exited.is_empty()) {
         // If the cluster runs it elsewhere, no control-plane node lists it, so the unknown nodes do not matter.
-        (Some(_), true) if elsewhere && !was_open => RuleVerdict::Clear,
+        (Some(_), true) if runs_elsewhere && !was_open => RuleVerdict::Clear,
         (Some(reason), _) => assess_lease(view, name, was_open).unwrap_or(RuleVerdict::Unknown(reason)),
         (None, false) => RuleVerdict::raised(format!("{name} runs on no node; it exited on {}", exited.join(", "))),
         (None, true) if was_open => {

@@ -71,7 +71,10 @@ pub(super) fn reports_own_cause(view: &ClusterView<'_>, node: &NodeName) -> bool
 /// Describes the `/readyz` checks that were failing before the exit. Empty if there were none.
 fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
     let checks = view.store.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_checks);
-    checks.map_or_else(String::new, |checks| format!("; until it ended, /readyz failed: {checks}"))
+    match checks {
+        Some(checks) => format!("; until it ended, /readyz failed: {checks}"),
+        None => String::new(),
+    }
 }
 
 /// Describes why the container is not running, from the kubelet or its own last log lines. Empty if neither says.

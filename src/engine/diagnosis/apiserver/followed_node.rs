@@ -42,16 +42,19 @@ const CASCADE_WINDOW: Duration = Duration::from_secs(120);
 /// An election and the API servers' next etcd check complete within this time.
 const ELECTION_TIME: Duration = Duration::from_secs(10);
 
+/// Returns since when neither the node's etcd nor its API server has responded.
+fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> {
+    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
+    if lookup.failure()?.proves_process_down() {
+        return None;
+    }
+    let liveness = view.store.member_liveness.get(node);
+    liveness.unreachable_since.or(liveness.unresponsive_since)
+}
+
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let lost_since = |node| {
-        let liveness = view.store.member_liveness.get(node);
-        let is_unresponsive = view
-            .lookup_node(node, ProbeKind::Apiserver)
-            .failure()
-            .is_some_and(|failure| !failure.proves_process_down());
-        Some((node, liveness.unreachable_since.or(liveness.unresponsive_since).filter(|_| is_unresponsive)?))
-    };
-    let Some((lost_node, since)) = view.nodes().iter().filter_map(lost_since).min_by_key(|(_, since)| *since) else {
+    let lost_nodes = view.nodes().iter().filter_map(|node| Some((node, lost_since(view, node)?)));
+    let Some((lost_node, since)) = lost_nodes.min_by_key(|(_, since)| *since) else {
         return RuleVerdict::Clear;
     };
     let failed_after = |failure: &ApiserverFailure| {

@@ -21,3 +21,12 @@ pub(crate) mod refuses;
 pub(super) mod scheduler_crash_looping;
 pub(super) mod scheduler_down;
 pub(crate) mod slow;
+
+use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
+use crate::view::ClusterView;
+
+/// Whether a ready API server responds at the VIP.
+pub(crate) fn is_vip_ready(view: &ClusterView<'_>) -> bool {
+    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    matches!(lookup.facts(), Some(ProbeData::Vip(vip)) if vip.ready)
+}

@@ -59,24 +59,27 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 
 /// Builds the verdict for these stopped leases.
 fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
-    let NodeLeases { stopped, active: moved, stopped_for: still_for, names } = leases;
-    let time = HumanDuration(*still_for);
+    let NodeLeases { stopped, active: moved, stopped_for, names } = leases;
+    let time = HumanDuration(*stopped_for);
     let ellipsis = if *stopped > names.len() as u64 { ", …" } else { "" };
     let text =
         format!("{stopped} of {moved} nodes have not renewed their lease for {time} ({}{ellipsis})", names.join(", "));
-    RuleVerdict::raised(text).with_onset_age(still_for.saturating_sub(MEAN_LEASE_AGE))
+    RuleVerdict::raised(text).with_onset_age(stopped_for.saturating_sub(MEAN_LEASE_AGE))
 }
 
 /// Returns how much longer the kubelets get to renew their leases, if most have stopped and an API server just became
 /// ready. It may also have been ready all along while defib was cut off.
 pub(crate) fn remaining_grace_period(view: &ClusterView<'_>) -> Option<Duration> {
-    let since = |node: &NodeName| {
-        let ready = view.is_apiserver_ready(node);
-        view.store.windows.ready_since(node).filter(|_| ready)
-    };
-    let ready_for = view.nodes().iter().filter_map(since).map(|since| view.now.since(since)).max()?;
-    let remaining = LEASE_RECOVERY_TIME.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
-    best_lease_report(view).ok().flatten().filter(|leases| is_unexplained(view, leases)).map(|_| remaining)
+    let ready_nodes = view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
+    let ready_since = ready_nodes.filter_map(|node| view.store.windows.ready_since(node)).min()?;
+    let remaining = LEASE_RECOVERY_TIME.saturating_sub(view.now.since(ready_since));
+    if remaining.is_zero() {
+        return None;
+    }
+    match best_lease_report(view) {
+        Ok(Some(leases)) if is_unexplained(view, leases) => Some(remaining),
+        _ => None,
+    }
 }
 
 /// Returns the leases if most of them stopped together while an API server is ready.
@@ -98,7 +101,10 @@ pub(crate) fn stopped_leases<'a>(view: &ClusterView<'a>) -> Result<Option<&'a No
             |node: &NodeName| view.lookup_node(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
         return view.nodes().iter().find_map(unknown).map_or(Ok(None), Err);
     }
-    Ok(best_lease_report(view)?.filter(|leases| is_unexplained(view, leases)))
+    match best_lease_report(view)? {
+        Some(leases) if is_unexplained(view, leases) => Ok(Some(leases)),
+        _ => Ok(None),
+    }
 }
 
 /// Whether most leases have stopped, and not because their kubelets use a broken API server: the one behind the VIP, or
@@ -116,14 +122,16 @@ fn is_unexplained(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
 /// Each member is probed separately. Returns the report that has seen the most leases renewed.
 pub(crate) fn best_lease_report<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
     let mut first_error = None;
-    let mut leases_of = |node: &NodeName| match view.get::<NodeLeases>(node) {
-        Ok(leases) => Some(leases),
-        Err(unknown) => {
-            first_error.get_or_insert(unknown);
-            None
+    let mut reports = Vec::new();
+    for node in view.nodes() {
+        match view.get::<NodeLeases>(node) {
+            Ok(leases) => reports.push(leases),
+            Err(reason) => {
+                first_error.get_or_insert(reason);
+            }
         }
-    };
-    match view.nodes().iter().filter_map(&mut leases_of).max_by_key(|leases| leases.active) {
+    }
+    match reports.into_iter().max_by_key(|leases| leases.active) {
         Some(leases) => Ok(Some(leases)),
         None => first_error.map_or(Ok(None), Err),
     }

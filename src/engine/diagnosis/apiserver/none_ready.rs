@@ -66,19 +66,21 @@ enum ApiserverState {
 }
 
 fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
-    let unknown_state = |kind| {
+    let failed_or_unknown = |kind| {
         let lookup = view.lookup_node(node, kind);
         let is_inconclusive = lookup.failure().map_or(lookup.facts().is_none(), ProbeFailure::is_inconclusive);
-        is_inconclusive.then(|| ApiserverState::Unknown(lookup.no_facts_reason(kind)))
+        if is_inconclusive {
+            ApiserverState::Unknown(lookup.no_facts_reason(kind))
+        } else {
+            ApiserverState::OtherFailure
+        }
     };
     match view.get::<ApiserverStatus>(node) {
         Ok(server) if server.ready => ApiserverState::Ready,
         Ok(server) if has_failing_etcd_check(server) && view.is_etcd_serving(node) => ApiserverState::CannotUseEtcd,
-        Ok(server) if has_failing_etcd_check(server) => {
-            unknown_state(ProbeKind::EtcdReadLinearizable).unwrap_or(ApiserverState::OtherFailure)
-        }
+        Ok(server) if has_failing_etcd_check(server) => failed_or_unknown(ProbeKind::EtcdReadLinearizable),
         _ if view.store.etcd_access.last_failure_age(node, view.now).is_some() => ApiserverState::CannotUseEtcd,
         Ok(_) => ApiserverState::OtherFailure,
-        Err(_) => unknown_state(ProbeKind::Apiserver).unwrap_or(ApiserverState::OtherFailure),
+        Err(_) => failed_or_unknown(ProbeKind::Apiserver),
     }
 }

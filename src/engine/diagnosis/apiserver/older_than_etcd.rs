@@ -39,10 +39,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let membership = &view.store.membership;
     let rolled_back: Vec<_> =
         view.nodes().iter().filter_map(|member| Some((member, membership.rollback(member)?))).collect();
-    let Some((first, (old, detected_at))) = rolled_back.first().filter(|_| rolled_back.len() * 2 > view.nodes().len())
-    else {
-        return view.get::<EtcdStatus>(node).map_or_else(RuleVerdict::Unknown, |_| RuleVerdict::Clear);
-    };
+    if rolled_back.len() * 2 <= view.nodes().len() {
+        return match view.get::<EtcdStatus>(node) {
+            Ok(_) => RuleVerdict::Clear,
+            Err(reason) => RuleVerdict::Unknown(reason),
+        };
+    }
+    let (first, (old, detected_at)) = &rolled_back[0];
     let closed = view.store.apiserver_failures.get(node).is_some_and(|failure| failure.port_closed_at >= Some(old.at));
     if closed || windows.starts_since(node, APISERVER, old.at).next().is_some() {
         return RuleVerdict::Clear;

@@ -31,8 +31,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if servers::APISERVER.has_expired(view, node) {
         return RuleVerdict::raised("clients refuse to connect".to_owned());
     }
-    match lookup.has_responded() {
-        true => RuleVerdict::Clear,
-        false => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Apiserver)),
+    if lookup.has_responded() {
+        RuleVerdict::Clear
+    } else {
+        RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Apiserver))
     }
 }

@@ -46,14 +46,18 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         return RuleVerdict::Clear;
     }
     // A member that is waiting for the others presents a certificate only on its peer port.
-    let majority_with_validity = |valid: bool| {
+    let with_peer_certificate = |valid: bool| -> Vec<&str> {
         let matches = |node: &&NodeName| servers::is_certificate_valid(view, node, TlsServer::EtcdPeers) == Some(valid);
-        let nodes: Vec<&str> = view.nodes().iter().filter(matches).map(String::as_str).collect();
-        (nodes.len() > view.nodes().len() / 2).then(|| nodes.join(", "))
+        view.nodes().iter().filter(matches).map(String::as_str).collect()
     };
-    match majority_with_validity(false).filter(|_| servers::detect_wrong_clock(view).is_none()) {
-        Some(nodes) => RuleVerdict::raised(format!("the certificates of etcd's peer port have expired on {nodes}")),
-        None if majority_with_validity(true).is_some() && expired.is_empty() => RuleVerdict::Clear,
-        None => RuleVerdict::Unknown(reason!("defib sees the certificates of too few members").into()),
+    let half = view.nodes().len() / 2;
+    let invalid = with_peer_certificate(false);
+    if invalid.len() > half && servers::detect_wrong_clock(view).is_none() {
+        let nodes = invalid.join(", ");
+        return RuleVerdict::raised(format!("the certificates of etcd's peer port have expired on {nodes}"));
     }
+    if with_peer_certificate(true).len() > half && expired.is_empty() {
+        return RuleVerdict::Clear;
+    }
+    RuleVerdict::Unknown(reason!("defib sees the certificates of too few members").into())
 }

@@ -56,7 +56,8 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
     let elections = view.store.windows.elections_since(view.now - ELECTION_WINDOW);
     let limit = view.threshold_count(&ELECTIONS);
-    if elections >= if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit } {
+    let current_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
+    if elections >= current_limit {
         return RuleVerdict::raised(format!(
             "{elections} elections within {} (limit {limit})",
             HumanDuration(ELECTION_WINDOW)

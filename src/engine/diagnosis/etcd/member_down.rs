@@ -38,7 +38,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::Clear;
     }
     let service = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
-    if let Some(etcd) = service.filter(|etcd| !etcd.is_running()) {
+    if let Some(etcd) = service
+        && !etcd.is_running()
+    {
         let message = if etcd.last_event.is_empty() { String::new() } else { format!(" ({})", etcd.last_event) };
         return RuleVerdict::raised(format!("Talos reports etcd as {}{message}", etcd.state))
             .with_self_explained(!etcd.has_failed());

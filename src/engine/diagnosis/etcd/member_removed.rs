@@ -43,10 +43,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::Clear;
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
-    let member_list = |peer| {
-        view.get::<EtcdMembers>(peer).ok().filter(|_| view.is_etcd_serving(peer)).map(|member_list| (peer, member_list))
-    };
-    let Some((peer, list)) = peers().find_map(member_list) else {
+    let mut serving_peers = peers().filter(|peer| view.is_etcd_serving(peer));
+    let first_list = serving_peers.find_map(|peer| Some((peer, view.get::<EtcdMembers>(peer).ok()?)));
+    let Some((peer, list)) = first_list else {
         let is_configured = view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers);
         return if is_configured && !was_open {
             RuleVerdict::Clear

@@ -68,15 +68,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(metrics) => metrics,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let (Some(size), Some(quota)) = (metrics.db_size_bytes, metrics.quota_bytes.filter(|quota| *quota > 0.0)) else {
-        return RuleVerdict::Unknown(UnknownReason::MissingData(
-            ProbeKind::EtcdMetrics,
-            reason!("etcd reports no size or no size limit"),
-        ));
+    let (size, quota) = match (metrics.db_size_bytes, metrics.quota_bytes) {
+        (Some(size), Some(quota)) if quota > 0.0 => (size, quota),
+        _ => {
+            return RuleVerdict::Unknown(UnknownReason::MissingData(
+                ProbeKind::EtcdMetrics,
+                reason!("etcd reports no size or no size limit"),
+            ));
+        }
     };
     let percent = 100.0 * size / quota;
     let limit = view.threshold(&RAISED_FROM);
-    if percent < if was_open { view.threshold(&CLEAR_BELOW) } else { limit } {
+    let current_limit = if was_open { view.threshold(&CLEAR_BELOW) } else { limit };
+    if percent < current_limit {
         return RuleVerdict::Clear;
     }
     let size = size / MIB;

@@ -37,8 +37,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let voters =
         || view.nodes().iter().filter_map(|node| view.get::<EtcdStatus>(node).ok()).filter(|status| !status.learner);
     let responding = voters().count();
-    let unknown_reason =
-        || voter_state::tally_voters(view).filter(|count| !count.too_few).and_then(|count| count.unknown_reason);
+    let unknown_reason = || voter_state::unknown_quorum_reason(view);
     if responding == 0 {
         return RuleVerdict::Unknown(unknown_reason().unwrap_or_else(|| reason!("no member of etcd answers").into()));
     }

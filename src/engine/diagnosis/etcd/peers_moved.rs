@@ -37,18 +37,18 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         return RuleVerdict::Clear;
     }
     let lists = view.nodes().iter().filter_map(|node| Some((node, view.get::<EtcdMembers>(node).ok()?)));
-    match lists.map(|(node, list)| describe_move(view, node, list)).collect::<Option<Vec<_>>>() {
-        Some(moves) if moves.is_empty() => RuleVerdict::Unknown(reason!("no member of etcd lists the others").into()),
-        Some(moves)
-            if view
-                .nodes()
-                .iter()
-                .all(|node| view.get::<EtcdStatus>(node).map_or(true, |status| status.leader == 0)) =>
-        {
-            RuleVerdict::raised(moves.join("; "))
-        }
-        _ => RuleVerdict::Clear,
+    let mut moves = Vec::new();
+    for (node, list) in lists {
+        let Some(description) = describe_move(view, node, list) else { return RuleVerdict::Clear };
+        moves.push(description);
     }
+    if moves.is_empty() {
+        return RuleVerdict::Unknown(reason!("no member of etcd lists the others").into());
+    }
+    if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader != 0)) {
+        return RuleVerdict::Clear;
+    }
+    RuleVerdict::raised(moves.join("; "))
 }
 
 /// Describes where a node is and where its member is listed, if these differ. A host name may have moved with the node.
@@ -57,7 +57,10 @@ fn describe_move(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) ->
     let current: IpAddr = list.probed_address.as_ref()?.parse().ok()?;
     let listed: Vec<IpAddr> = member.peer_urls.iter().map(|url| parse_url_ip(url)).collect::<Option<_>>()?;
     let known = listed.contains(&current) || member.client_urls.iter().any(|url| parse_url_ip(url) == Some(current));
-    listed.first().filter(|_| !known).map(|listed| format!("{node} is at {current}, and listed at {listed}"))
+    if known {
+        return None;
+    }
+    listed.first().map(|listed| format!("{node} is at {current}, and listed at {listed}"))
 }
 
 fn parse_url_ip(url: &str) -> Option<IpAddr> {

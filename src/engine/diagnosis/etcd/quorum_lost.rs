@@ -35,11 +35,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let Some(VoterTally { responding, unknown_reason: unknown, too_few, .. }) = tally_voters(view) else {
+    let Some(VoterTally { responding, unknown_reason, too_few, .. }) = tally_voters(view) else {
         return RuleVerdict::Clear;
     };
     let is_listening = |node: &&NodeName| view.lookup_node(node, ProbeKind::EtcdStatus).is_listening();
-    match unknown {
+    match unknown_reason {
         // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
         _ if view.nodes().iter().filter(is_listening).any(|node| view.is_apiserver_ready(node)) && too_few => {
             RuleVerdict::Clear

@@ -5,8 +5,6 @@
 //! 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat (100 ms), so that is the limit
 //! here.
 
-use std::time::Duration;
-
 use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -71,31 +69,29 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     };
     let fsync = window.fsync(0.99);
     let commit = window.commit(0.99);
-    let describe_if_slow = |operation: &str, took: Option<Duration>, limit: &Threshold| {
-        let limit = view.threshold_duration(limit);
+    let mut slow: Vec<String> = Vec::new();
+    for (operation, p99, threshold) in [("fsync", fsync, &FSYNC_FROM), ("commit", commit, &COMMIT_FROM)] {
+        let limit = view.threshold_duration(threshold);
         let current_limit = if was_open { limit / 2 } else { limit };
-        took.filter(|took| *took >= current_limit)
-            .map(|took| format!("{operation} p99 {} (limit {})", HumanDuration(took), HumanDuration(limit)))
-    };
-    let slow: Vec<_> =
-        [describe_if_slow("fsync", fsync, &FSYNC_FROM), describe_if_slow("commit", commit, &COMMIT_FROM)]
-            .into_iter()
-            .flatten()
-            .collect();
+        if let Some(p99) = p99
+            && p99 >= current_limit
+        {
+            slow.push(format!("{operation} p99 {} (limit {})", HumanDuration(p99), HumanDuration(limit)));
+        }
+    }
     if !slow.is_empty() {
-        let iowait = view.store.windows.iowait_percent(node).filter(|percent| *percent >= MIN_IOWAIT_PERCENT);
-        let iowait = iowait.map(|percent| format!("; the machine waits for its disks {percent:.0} % of the time"));
+        let iowait = match view.store.windows.iowait_percent(node) {
+            Some(percent) if percent >= MIN_IOWAIT_PERCENT => {
+                format!("; the machine waits for its disks {percent:.0} % of the time")
+            }
+            _ => String::new(),
+        };
         let longest = fsync.max(commit).unwrap_or_default();
-        RuleVerdict::raised(format!(
-            "{}, over {}{}",
-            slow.join(", "),
-            HumanDuration(window.length),
-            iowait.unwrap_or_default()
-        ))
-        // A write is counted when it ends.
-        .with_onset_age(view.lookup_node(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
-        .with_severe(fsync >= Some(view.threshold_duration(&FSYNC_FROM) * SEVERE_FACTOR))
-        .with_leader_fault(view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader == status.member_id))
+        RuleVerdict::raised(format!("{}, over {}{}", slow.join(", "), HumanDuration(window.length), iowait))
+            // A write is counted when it ends.
+            .with_onset_age(view.lookup_node(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
+            .with_severe(fsync >= Some(view.threshold_duration(&FSYNC_FROM) * SEVERE_FACTOR))
+            .with_leader_fault(view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader == status.member_id))
     } else if fsync.is_none() && commit.is_none() {
         RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::EtcdMetrics,

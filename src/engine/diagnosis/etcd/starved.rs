@@ -55,7 +55,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         ));
     };
     let limit = view.threshold(&LATE_HEARTBEATS);
-    if late < if was_open { 1.0 } else { limit } || failed > 0.0 {
+    let current_limit = if was_open { 1.0 } else { limit };
+    if late < current_limit || failed > 0.0 {
         return RuleVerdict::Clear;
     }
     RuleVerdict::raised(format!(

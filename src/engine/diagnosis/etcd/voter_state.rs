@@ -7,9 +7,10 @@
 //! as during boot, so its member counts as unresponsive.
 
 use crate::apiserver_failures::ApiserverFailure;
+use crate::diagnosis::apiserver::is_vip_ready;
 use crate::observation::{
-    EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, TalosServices,
-    TimeoutStage, VirtualMachine,
+    EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, ProbeFailure, ProbeKind, TalosServices, TimeoutStage,
+    VirtualMachine,
 };
 use crate::reason::{UnknownReason, reason};
 use crate::view::{ClusterView, ProbeLookup};
@@ -107,17 +108,22 @@ pub(crate) fn is_waiting(view: &ClusterView<'_>, node: &NodeName) -> bool {
 pub(crate) fn is_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let talos = view.lookup_node(node, ProbeKind::TalosServices);
     let api = view.lookup_node(node, ProbeKind::Apiserver);
-    is_waiting(view, node) && (talos.is_alive() || api.is_alive() || api.failure() == Some(&ProbeFailure::Refused))
+    is_waiting(view, node)
+        && (talos.is_alive() || api.is_alive() || refuses_connection(view, node, ProbeKind::Apiserver))
 }
 
 /// Returns evidence from Talos or the hypervisor that no etcd process runs on this node.
 pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     let service = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
-    if let Some(etcd) = service.filter(|etcd| !etcd.is_running()) {
+    if let Some(etcd) = service
+        && !etcd.is_running()
+    {
         return Some(format!("Talos reports etcd as {}", etcd.state));
     }
-    let vm = view.get::<VirtualMachine>(node).ok().filter(|vm| vm.state.is_off())?;
-    Some(format!("{} reports the VM as {}", vm.host, vm.state))
+    match view.get::<VirtualMachine>(node) {
+        Ok(vm) if vm.state.is_off() => Some(format!("{} reports the VM as {}", vm.host, vm.state)),
+        _ => None,
+    }
 }
 
 /// Like [`proven_absent`] for when Talos reports nothing. Needs two weak signals: the port refuses connections, and a
@@ -126,8 +132,10 @@ pub(crate) fn inferred_absent(view: &ClusterView<'_>, node: &NodeName) -> Option
     if !refuses_connection(view, node, ProbeKind::EtcdStatus) || view.get::<TalosServices>(node).is_ok() {
         return None;
     }
-    let closed = || "its port and its API server's are closed".to_owned();
-    absence_seen_by_others(view, node).or_else(|| both_ports_closed(view, node).then(closed))
+    match absence_seen_by_others(view, node) {
+        None if both_ports_closed(view, node) => Some("its port and its API server's are closed".to_owned()),
+        evidence => evidence,
+    }
 }
 
 /// Returns evidence from the API server or the peers that a member with a closed port is gone.
@@ -148,12 +156,12 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
 /// and list a voter for every node. A firewall on both ports looks the same, so the signal does not count while the VIP
 /// works although no member serves defib.
 fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let vip = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let vip_works_anyway = matches!(vip.facts(), Some(ProbeData::Vip(vip)) if vip.ready)
-        && !view.nodes().iter().any(|peer| view.is_etcd_serving(peer));
+    let vip_works_anyway = is_vip_ready(view) && !view.nodes().iter().any(|peer| view.is_etcd_serving(peer));
     let lists_every_node = |peer: &NodeName| {
-        let members = view.get::<EtcdMembers>(peer).ok().filter(|_| view.is_etcd_serving(peer));
-        members.is_some_and(|list| list.members.iter().filter(|member| !member.learner).count() >= view.nodes().len())
+        view.is_etcd_serving(peer)
+            && view
+                .get::<EtcdMembers>(peer)
+                .is_ok_and(|list| list.members.iter().filter(|member| !member.learner).count() >= view.nodes().len())
     };
     let is_member = || view.store.member_liveness.get(node).has_served || view.nodes().iter().any(lists_every_node);
     refuses_connection(view, node, ProbeKind::Apiserver) && is_member() && !vip_works_anyway
@@ -206,6 +214,12 @@ pub(crate) struct VoterTally {
     pub(crate) unknown_reason: Option<UnknownReason>,
     /// The remaining voters are too few for a quorum, whatever their state.
     pub(crate) too_few: bool,
+}
+
+/// Returns why quorum is unknown: no voter is serving, but enough of them may be.
+pub(crate) fn unknown_quorum_reason(view: &ClusterView<'_>) -> Option<UnknownReason> {
+    let tally = tally_voters(view)?;
+    if tally.too_few { None } else { tally.unknown_reason }
 }
 
 /// Tallies the voters. Returns `None` if one of them is serving.
