@@ -12,8 +12,8 @@ use defib_engine::observation::{Observation, ProbeKind, ProbePath};
 use defib_engine::saved::SavedState;
 use defib_engine::settings::ClusterSettings;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::ClusterModel;
-use defib_model::vip::VipMode;
+use defib_simulator::ClusterModel;
+use defib_simulator::vip::VipMode;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
@@ -49,7 +49,7 @@ fn repeated_observation_does_not_allocate() {
         enabled_probes: ProbeKind::common().collect(),
         ..ClusterSettings::default()
     };
-    let playbooks = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
+    let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
     let settings =
         FleetSettings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..FleetSettings::default() };
     let mut model = ClusterModel::healthy(3, VipMode::Talos, 1);

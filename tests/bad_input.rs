@@ -16,7 +16,7 @@ use std::alloc::System;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use defib_model::rng::SplitMix64;
+use defib_simulator::rng::SplitMix64;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use targets::TARGETS;
 

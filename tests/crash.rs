@@ -21,7 +21,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use defib::driver::{EngineDriver, EnginePorts};
-use defib::journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
 use defib_engine::action::ActionClass;
 use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
 use defib_engine::event::{EngineEvent, StepPermit};
@@ -36,6 +35,7 @@ use defib_engine::route::ApiRoute;
 use defib_engine::settings::{ClusterSettings, OperatingMode};
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
+use defib_journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
 
 const CLUSTER: &str = "prod";
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
@@ -224,7 +224,7 @@ fn run_driver(config: &ChildConfig) {
             },
         )]
         .into(),
-        playbooks: defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap(),
+        playbooks: defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap(),
         ..FleetSettings::default()
     };
     let ports = CrashingPorts {

@@ -22,10 +22,10 @@ use defib_engine::saved::SavedState;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::ClusterModel;
-use defib_model::fault::{Fault, FaultKind};
-use defib_model::vip::VipMode;
-use defib_model::world::{self, START_TIME, SimulatedWorld};
+use defib_simulator::fault::{Fault, FaultKind};
+use defib_simulator::vip::VipMode;
+use defib_simulator::world::{START_TIME, SimulatedWorld};
+use defib_simulator::{ClusterModel, world};
 
 const EAST: &str = "east";
 const WEST: &str = "west";
@@ -78,7 +78,8 @@ impl FleetFixture {
 
     /// Starts with this fleet-wide limit on disruptive runs, and with the state of an earlier process.
     fn with_limit(per_fleet: RateLimit, saved: &SavedState) -> FleetFixture {
-        let playbooks = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
+        let playbooks =
+            defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
         let mut settings = world::model_settings(3, OperatingMode::Act, playbooks);
         let cluster = settings.clusters.values().next().cloned().unwrap();
         settings.disruption_limits.per_fleet = per_fleet;

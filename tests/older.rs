@@ -18,13 +18,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use defib::journal::recording::{Recording, RecordingLine};
-use defib::journal::{Journal, JournalReader, RecordBody, restore};
-use defib::{compose, daemon::replay, playbook, report::line};
+use defib::compose;
+use defib::daemon::replay;
+use defib_config::playbook;
 use defib_engine::event::EngineEvent;
 use defib_engine::ledger::RunEffect;
 use defib_engine::observation::{ProbeData, ProbeOutcome, VmState, VmStopInitiator};
 use defib_engine::time::UnixMs;
+use defib_journal::recording::{Recording, RecordingLine};
+use defib_journal::{Journal, JournalReader, RecordBody, restore};
+use defib_presentation::report::line;
 
 /// The expected contents of a released version's fixture.
 struct ReleaseFixture {
@@ -73,7 +76,7 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         std::fs::create_dir(&dir).unwrap();
         std::fs::copy(fixture_dir(release.commit).join("journal/journal.sqlite"), dir.join("journal.sqlite")).unwrap();
         let count_rows = |reader: &JournalReader| {
-            let rows = reader.query_records(1_000, &defib::journal::RecordFilter::default()).unwrap().rows;
+            let rows = reader.query_records(1_000, &defib_journal::RecordFilter::default()).unwrap().rows;
             // States are shown on screens, and have no line.
             let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, RecordBody::State(_))).collect();
             (rows.len(), rows.iter().filter(|row| line::from_body(&row.body).is_some()).count())
@@ -183,7 +186,7 @@ fn old_config_loads_and_warns_about_disallowed_playbooks() {
 
 #[test]
 fn the_example_configuration_and_the_shipped_playbooks_still_load() {
-    let config = defib::config::load_config(&fixture_dir("d08f6dbb").join("defib.example.yaml")).unwrap();
+    let config = defib_config::load_config(&fixture_dir("d08f6dbb").join("defib.example.yaml")).unwrap();
     assert!(!config.clusters.is_empty());
     let playbooks = playbook::load_playbooks(&[], Some(&fixture_dir("d08f6dbb").join("shipped-playbooks"))).unwrap();
     assert_eq!(playbooks.len(), 19);

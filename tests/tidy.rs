@@ -45,7 +45,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/engine/x.rs", "//! X.\nuse std::time::Instant;\n"),
         ("src/engine/x.rs", "//! X.\n// No Instant here.\n"),
     ),
-    (walls::engine_is_pure, ("src/engine/x.rs", "use std::{fmt, fs};"), ("src/driver.rs", "use std::fs;")),
+    (walls::engine_is_pure, ("src/engine/x.rs", "use std::{fmt, fs};"), ("src/defib/driver.rs", "use std::fs;")),
     (
         walls::engine_respects_layers,
         ("src/engine/view.rs", "use crate::time::Now;\nuse crate::fleet::Fleet;\n"),
@@ -77,26 +77,26 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (
         walls::observers_only_observe,
         ("src/clusters/client/etcd.rs", "crate::execute::x()"),
-        ("src/cli/x.rs", "use crate::execute;"),
+        ("src/defib/cli/x.rs", "use crate::execute;"),
     ),
     (
         walls::presentation_avoids_engine_internals,
-        ("src/show/metrics.rs", "use defib_engine::fleet::Fleet;"),
-        ("src/show/metrics.rs", "use defib_engine::status::Status;"),
+        ("src/presentation/metrics.rs", "use defib_engine::fleet::Fleet;"),
+        ("src/presentation/metrics.rs", "use defib_engine::status::Status;"),
     ),
     (
         walls::only_daemon_and_cli_compose,
-        ("src/show/web/mod.rs", "use crate::driver::Driver;"),
-        ("src/daemon.rs", "use crate::driver::Driver;"),
+        ("src/presentation/web/mod.rs", "use crate::driver::Driver;"),
+        ("src/defib/daemon.rs", "use crate::driver::Driver;"),
     ),
     (
         walls::cli_does_not_use_web,
-        ("src/cli/call.rs", "use crate::web::socket;"),
-        ("src/cli/call.rs", "use crate::api::socket;"),
+        ("src/defib/cli/call.rs", "use crate::web::socket;"),
+        ("src/defib/cli/call.rs", "use crate::api::socket;"),
     ),
     (
         walls::guards_are_never_disabled,
-        ("src/compose.rs", "guards: Guards::all_but(\"quorum\"),"),
+        ("src/defib/compose.rs", "guards: Guards::all_but(\"quorum\"),"),
         ("tests/simulation/simulation.rs", "Guards::all_but(name)"),
     ),
     (
@@ -107,18 +107,18 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (walls::modules_have_doc_comments, ("src/x.rs", "use std::fmt;\n"), ("src/x.rs", "//! Why.\n")),
     (
         walls::only_the_command_line_prints,
-        ("src/daemon.rs", "    println!(\"x\");"),
-        ("src/cli/x.rs", "    println!(\"x\");"),
+        ("src/defib/daemon.rs", "    println!(\"x\");"),
+        ("src/defib/cli/x.rs", "    println!(\"x\");"),
     ),
     (
         walls::own_messages_are_not_parsed,
-        ("src/show/report/x.rs", "    if one.why.contains(\"not asked\") {"),
+        ("src/presentation/report/x.rs", "    if one.why.contains(\"not asked\") {"),
         ("src/clusters/observe/x.rs", "    if line.contains(\"out of memory\") {"),
     ),
     (
         walls::own_messages_are_not_parsed,
-        ("src/show/notify/x.rs", "    if one.why.contains(\"asked\") {"),
-        ("src/show/notify/x.rs", "    if one.name.contains(\"asked\") {"),
+        ("src/presentation/notify/x.rs", "    if one.why.contains(\"asked\") {"),
+        ("src/presentation/notify/x.rs", "    if one.name.contains(\"asked\") {"),
     ),
     (
         walls::own_messages_are_not_parsed,
@@ -186,7 +186,7 @@ fn every_engine_output_has_a_scenario() -> Result<(), String> {
     assert!(missing.is_empty(), "no scenario shows\n{}", missing.join("\n"));
     let required = said::required_outputs()?;
     assert!(
-        required.len() > 2 * (diagnosis::ALL_RULES.len() + defib::playbook::BUILTIN_PLAYBOOKS.len()),
+        required.len() > 2 * (diagnosis::ALL_RULES.len() + defib_config::playbook::BUILTIN_PLAYBOOKS.len()),
         "only {} are wanted",
         required.len()
     );
@@ -222,7 +222,7 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
 #[test]
 fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
     let drills = read_file(&repo_root().join("tests/e2e/main.rs"))?;
-    let shipped = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+    let shipped = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?;
     let named: Vec<&str> = shipped
         .iter()

@@ -254,7 +254,7 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
-    use defib_base::pem::parse_blocks;
+    use defib_formats::pem::parse_blocks;
     use rustls::pki_types::UnixTime;
     use rustls::server::WebPkiClientVerifier;
     use rustls::{RootCertStore, SignatureScheme};

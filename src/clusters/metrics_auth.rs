@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use defib_base::sanitize::format_error_chain;
-use defib_base::secret::{self, SecretError, SecretKind};
-use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::MetricsListenerConfig;
+use defib_formats::sanitize::format_error_chain;
+use defib_system::secret;
+use defib_system::secret::{SecretError, SecretKind};
+use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
 use thiserror::Error;

@@ -9,8 +9,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_base::private_files;
 use defib_engine::observation::EtcdStatus;
+use defib_system::private_files;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use crate::client::ProbeError;
@@ -18,8 +18,7 @@ use crate::client::etcd::{EtcdMemberClient, EtcdSnapshotStream};
 
 mod directory;
 
-pub use directory::SnapshotDirectory;
-pub use directory::snapshot_file_name;
+pub use directory::{SnapshotDirectory, snapshot_file_name};
 
 /// Maximum snapshot size. etcd advises a quota of at most 8 GiB.
 pub const MAX_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024 * 1024;

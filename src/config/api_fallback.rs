@@ -14,7 +14,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
+use defib_formats::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
 
 use super::fields::{canonicalize_addr, parse_path, state_dir};
 use super::keys::{self, key_names};

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use defib_base::yaml::{self, YamlEntry, YamlErrors, YamlNode, YamlReader, YamlValue};
+use defib_formats::yaml;
+use defib_formats::yaml::{YamlEntry, YamlErrors, YamlNode, YamlReader, YamlValue};
 
 use super::{ClusterConfig, Config};
 

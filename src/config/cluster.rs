@@ -3,20 +3,18 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use defib_base::yaml::{self, SourcePosition, YamlMap, YamlReader};
 use defib_engine::threshold::ThresholdOverrides;
+use defib_formats::yaml;
+use defib_formats::yaml::{SourcePosition, YamlMap, YamlReader};
 
 use super::api_fallback::{self, FallbackPositions};
 use super::fields::{check_unicast, parse_path};
 use super::hypervisors::HypervisorsByName;
 use super::keys::{self, key_names};
-use super::maintenance;
-use super::snapshots;
-use super::thresholds;
 use super::vip::{self, VipConfig};
 use super::{
     ClusterApiConfig, ClusterConfig, EtcdMetricsConfig, HypervisorConfig, KubeconfigUser, KubernetesCredential,
-    NodeConfig, NodePorts, PemFilePaths, TalosCredential,
+    NodeConfig, NodePorts, PemFilePaths, TalosCredential, maintenance, snapshots, thresholds,
 };
 
 /// With more voters, etcd is slower and no safer.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use defib_base::yaml::{SourcePosition, YamlReader};
+use defib_formats::yaml::{SourcePosition, YamlReader};
 
 use super::api_fallback::{ApiFallbackConfig, FallbackPositions};
 use super::cluster::ParsedCluster;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
+use defib_formats::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
 
 /// Parses a required path, relative to the directory of the configuration file.
 pub(super) fn parse_path(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PathBuf> {

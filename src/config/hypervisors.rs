@@ -22,7 +22,7 @@ use std::fmt;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{SourcePosition, YamlEntry, YamlMap, YamlNode, YamlReader, YamlValue, quote_value};
+use defib_formats::yaml::{SourcePosition, YamlEntry, YamlMap, YamlNode, YamlReader, YamlValue, quote_value};
 use rustls::pki_types::ServerName;
 
 use super::keys::{self, key_names};

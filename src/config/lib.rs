@@ -35,18 +35,16 @@ use std::path::PathBuf;
 
 pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfig};
 use defib_engine::limit::DisruptionLimits;
-pub use defib_engine::maintenance::MaintenanceWindow;
-pub use defib_engine::settings::OperatingMode;
+use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::settings::OperatingMode;
 use defib_engine::threshold::ThresholdOverrides;
-pub use hypervisors::is_uuid;
-pub use hypervisors::{HypervisorConfig, ProxmoxConfig, ProxmoxEndpoint, ProxmoxTokenConfig, ProxmoxTrust};
+pub use hypervisors::{HypervisorConfig, ProxmoxConfig, ProxmoxEndpoint, ProxmoxTokenConfig, ProxmoxTrust, is_uuid};
 pub use logs::LogReceiverConfig;
 pub use metrics::MetricsListenerConfig;
-pub use notify::CREDENTIALS_DIR_VAR;
-pub use notify::{CommandInputFormat, ReceiverConfig, ReceiverKind};
-pub use read::override_disruptive_limit;
+pub use notify::{CREDENTIALS_DIR_VAR, CommandInputFormat, ReceiverConfig, ReceiverKind};
 pub use read::{
-    AllowedPlaybook, ParsedConfig, load_config, load_config_lenient, load_config_without_clusters, read_config_text,
+    AllowedPlaybook, ParsedConfig, load_config, load_config_lenient, load_config_without_clusters,
+    override_disruptive_limit, read_config_text,
 };
 pub use schema::config_schema;
 pub use snapshots::SnapshotSchedule;

@@ -8,7 +8,7 @@
 
 use std::net::SocketAddr;
 
-use defib_base::yaml::{YamlNode, YamlReader};
+use defib_formats::yaml::{YamlNode, YamlReader};
 
 use super::fields::{canonicalize_addr, listeners_conflict};
 use super::keys::{self, key_names};

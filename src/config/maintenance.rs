@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
-use defib_base::yaml::{YamlMap, YamlNode, YamlReader, quote_value};
 use defib_engine::action::ActionClass;
 use defib_engine::maintenance::MaintenanceWindow;
+use defib_formats::yaml::{YamlMap, YamlNode, YamlReader, quote_value};
 
 use super::fields::parse_keyword;
 use super::keys::{self, key_names};

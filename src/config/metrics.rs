@@ -12,7 +12,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{YamlNode, YamlReader, YamlValue};
+use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
 
 use super::fields::{canonicalize_addr, listeners_conflict, parse_keyword};
 use super::keys::{self, key_names};

@@ -18,8 +18,8 @@
 
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{YamlMap, YamlNode, YamlReader};
 use defib_engine::maintenance::MaintenanceWindow;
+use defib_formats::yaml::{YamlMap, YamlNode, YamlReader};
 
 use super::fields::parse_keyword;
 use super::keys::{self, key_names};

@@ -7,16 +7,17 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use defib_base::yaml::{self, SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
 use defib_engine::limit::DisruptionLimits;
+use defib_engine::settings::OperatingMode;
 use defib_engine::threshold::ThresholdOverrides;
+use defib_formats::yaml;
+use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
 
 use super::cluster::{self, GlobalSettings, ParsedCluster};
 use super::cross_checks::check_across_clusters;
 use super::fields::{canonicalize_addr, parse_keyword, parse_socket_addr, state_dir};
 use super::keys::{self, key_names};
-use super::{ClusterConfig, Config, OperatingMode};
-use super::{hypervisors, logs, metrics, notify, thresholds};
+use super::{ClusterConfig, Config, hypervisors, logs, metrics, notify, thresholds};
 
 /// The maximum size of the file.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;

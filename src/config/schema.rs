@@ -3,9 +3,9 @@
 //! Intended for editors, it covers names, keys and types. `defib config check` finds errors that involve two keys or
 //! another file.
 
-use defib_base::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::threshold::ThresholdUnit;
+use defib_formats::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use serde_json::{Map, Value, json};
 
 use super::keys::{self, KeySpec, ValueType};

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_base::yaml::{YamlNode, YamlReader, quote_value};
+use defib_formats::yaml::{YamlNode, YamlReader, quote_value};
 
 use super::fields::{parse_path, state_dir};
 use super::keys::{self, key_names};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use defib_base::yaml::YamlErrors;
 use defib_engine::limit::RateLimit;
+use defib_formats::yaml::YamlErrors;
 use proptest::prelude::*;
 
 use super::*;

@@ -8,11 +8,11 @@
 
 use std::time::Duration;
 
-use defib_base::yaml::{YamlNode, YamlReader, quote_value, suggest_or_list};
 use defib_engine::debounce::DebounceTiming;
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::threshold::{CLOSES_AFTER, MAX_DEBOUNCE, OPENS_AFTER, Threshold, ThresholdOverrides, ThresholdUnit};
 use defib_engine::time::HumanDuration;
+use defib_formats::yaml::{YamlNode, YamlReader, quote_value, suggest_or_list};
 
 /// Parses overrides on top of `defaults`. Invalid values are omitted and reported to `reader`.
 pub(super) fn parse_thresholds(

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use defib_base::file;
 use defib_engine::time::UnixMs;
+use defib_system::file;
 use tz::TimeZone;
 
 /// The tzdata directory, unless `TZDIR` names another.

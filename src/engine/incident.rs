@@ -32,7 +32,6 @@ use std::time::Duration;
 
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalNode, ClusterTopology};
-
 use self::messages::{UNVERIFIABLE_MESSAGE, describe_changes, incident_record};
 use crate::diagnosis::{self, Component, map};
 use crate::finding::{FindingKey, Severity, StackLayer};

@@ -152,8 +152,7 @@ fn check_machine_undisturbed(context: &CheckContext<'_>, run: &str, age: Duratio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::action::ActionClass;
-    use crate::action::RestartableService;
+    use crate::action::{ActionClass, RestartableService};
     use crate::check::GuardSet;
     use crate::diagnosis::machine::kubelet_left_stopped::find_interrupted_restart;
     use crate::ledger::{ActionLedger, Reservation, RunEffect, UnconfirmedRestart};

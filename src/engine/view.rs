@@ -11,8 +11,6 @@ use std::fmt;
 use std::time::Duration;
 
 pub use self::vip::UnexpectedVipServer;
-pub use crate::probe_lookup::ProbeLookup;
-
 use crate::ledger::{ActionLedger, WindowUsage};
 use crate::limit::DisruptionLimits;
 use crate::observation::{
@@ -21,6 +19,7 @@ use crate::observation::{
     OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, SnapshotStatus,
     TalosMachine, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
+pub use crate::probe_lookup::ProbeLookup;
 use crate::reason::{UnknownReason, reason};
 use crate::settings::ClusterSettings;
 use crate::store::{ApiserverPodState, ObservationStore};

@@ -9,12 +9,11 @@
 //! defib often cannot write beside a mounted volume; the mark is then inside the directory. Does not detect that
 //! journal and mark were restored or removed together.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use defib_base::private_files;
+use defib_system::private_files;
 use rusqlite::Connection;
 
 use super::JOURNAL_FILE;

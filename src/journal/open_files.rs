@@ -4,10 +4,9 @@
 //! the data. After every commit the writer therefore compares each file's device, inode and length before it reports
 //! the batch as durable.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::{fs, io};
 
 use super::error::JournalError;
 

@@ -11,7 +11,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use defib_base::private_files::{self, ROOT_UID};
+use defib_system::private_files;
+use defib_system::private_files::ROOT_UID;
 
 use super::error::JournalError;
 

@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter, types::Value};
+use rusqlite::types::Value;
+use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
 
-use super::JOURNAL_FILE;
 use super::error::JournalError;
 use super::mark::HighWaterMark;
 use super::renames::{ClusterRenames, StoredName};
 use super::row::{self, INTENT_READ_COLUMNS, IntentRow, RECORD_READ_COLUMNS, RecordRow};
-use super::schema;
 use super::successors::{KnownMachine, table};
 use super::uptime::{self, DailyUptime};
+use super::{JOURNAL_FILE, schema};
 
 /// The most rows of a page, even if the caller asks for more.
 const MAX_PAGE_ROWS: usize = 100_000;

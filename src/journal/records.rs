@@ -1,7 +1,6 @@
 //! Turns the engine's output into journal rows: each [`JournalRecord`] becomes one row, each intent becomes one row,
 //! and each outcome completes one.
 
-use defib_base::clock::BootTime;
 use defib_engine::finding::FindingKey;
 use defib_engine::record::{
     JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent, StepOutcome, UnresolvedFindings,
@@ -9,6 +8,7 @@ use defib_engine::record::{
 use defib_engine::regression::{Regression, RegressionKind};
 use defib_engine::route::ApiRoute;
 use defib_engine::time::UnixMs;
+use defib_system::clock::BootTime;
 
 use super::body::{self, ConditionChange, FindingRef, RecordBody};
 use super::row::{IntentOutcome, IntentRow, NewRecord, OutcomeRow, WriteBatch};

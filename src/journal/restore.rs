@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_base::clock::BootTime;
 use defib_engine::action::{Action, ActionClass, RestartableService};
 use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
@@ -20,6 +19,7 @@ use defib_engine::regression::{Regression, RegressionKind};
 use defib_engine::route::ApiRoute;
 use defib_engine::saved::{OpenIncident, SavedState};
 use defib_engine::time::UnixMs;
+use defib_system::clock::BootTime;
 
 use super::body::{self, CommandKind, ConditionChange, FindingRef, RecordBody};
 use super::row::{IntentOutcome, IntentRow, NewRecord};

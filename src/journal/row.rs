@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_base::clock::BootTime;
+use defib_system::clock::BootTime;
 use rusqlite::Row;
 use rusqlite::types::ValueRef;
 use serde::Serialize;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use defib_base::private_files;
+use defib_system::private_files;
 use rusqlite::Connection;
 
 use super::error::JournalError;

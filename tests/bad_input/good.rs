@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use defib::journal::recording::FlightRecorder;
-use defib::journal::recording::RecordingWriter;
-use defib::journal::{Journal, NewRecord, RecordBody, WriteBatch};
-use defib::playbook::{self, BUILTIN_PLAYBOOKS, builtin_text};
+use defib_config::playbook;
+use defib_config::playbook::{BUILTIN_PLAYBOOKS, builtin_text};
 use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
 use defib_engine::saved::SavedState;
 use defib_engine::settings::OperatingMode;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::ClusterModel;
-use defib_model::vip::VipMode;
-use defib_model::world::{self, CLUSTER, SimulatedWorld};
+use defib_journal::recording::{FlightRecorder, RecordingWriter};
+use defib_journal::{Journal, NewRecord, RecordBody, WriteBatch};
+use defib_simulator::vip::VipMode;
+use defib_simulator::world::{CLUSTER, SimulatedWorld};
+use defib_simulator::{ClusterModel, world};
 
 const CONFIGURATION: &str = "mode: ask\njournal: journal\nlisten: 127.0.0.1:9870\ncanaries: [\"192.0.2.254:53\"]\nclusters:\n  \
     - name: prod\n    vip: 192.0.2.100:6443\n    arm: [restart-kubelet]\n    nodes:\n      \

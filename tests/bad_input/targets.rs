@@ -8,24 +8,26 @@ use std::io::{BufReader, Write};
 use std::path::Path;
 use std::sync::LazyLock;
 
-use defib::client::talos::CredentialError;
-use defib::client::tls::PemCredentialLoader;
-use defib::client::{certificate, talos};
+use defib::compose;
 use defib::daemon::replay;
-use defib::hypervisor::proxmox::api::{
+use defib_clusters::client::talos::CredentialError;
+use defib_clusters::client::tls::PemCredentialLoader;
+use defib_clusters::client::{certificate, talos};
+use defib_clusters::hypervisor::proxmox::api::{
     ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxVmConfig,
     ProxmoxVmStatus, Upid,
 };
-use defib::journal::recording::{Recording, RecordingError};
-use defib::journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
-use defib::observe::klog;
-use defib::promtext::MetricsScanner;
-use defib::report::line;
-use defib::web::routes;
-use defib::yaml::{self, YamlErrors, YamlNode, YamlReader, YamlValue};
-use defib::{compose, config, playbook};
+use defib_clusters::observe::klog;
+use defib_config::playbook;
 use defib_engine::action::ActionClass;
 use defib_engine::time::UnixMs;
+use defib_formats::promtext::MetricsScanner;
+use defib_formats::yaml;
+use defib_formats::yaml::{YamlErrors, YamlNode, YamlReader, YamlValue};
+use defib_journal::recording::{Recording, RecordingError};
+use defib_journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
+use defib_presentation::report::line;
+use defib_presentation::web::routes;
 use ring::digest::{SHA256, digest};
 use rusqlite::{Connection, params};
 
@@ -52,7 +54,7 @@ pub(crate) const TARGETS: [(&str, FuzzTarget); 12] = [
 const MAX_PROBLEMS: usize = 51;
 /// The maximum length of one rendered problem, including its source line.
 const MAX_PROBLEM_BYTES: usize = 8 * 1024;
-/// The maximum nesting depth: the limit in `src/base/yaml/tree.rs`, plus the root.
+/// The maximum nesting depth: the limit in `src/formats/yaml/tree.rs`, plus the root.
 const MAX_DEPTH: usize = 17;
 const NOW: UnixMs = UnixMs(1_771_286_400_000);
 /// The record kinds whose bodies are read at startup.
@@ -310,7 +312,7 @@ fn fuzz_credentials(bytes: &[u8]) {
         assert_printable(&error.to_string());
     }
     // The error must not quote the line, which may hold a key.
-    let talos = config::TalosCredential { talosconfig: file, context: None };
+    let talos = defib_config::TalosCredential { talosconfig: file, context: None };
     if let Err(error @ CredentialError::Content(_)) = talos::ConfigFileCredential::new(&talos).client_config() {
         assert!(!error.to_string().contains(" | "), "{error}");
     }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib::api::{CauseConfidence, HealthLevel};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::status::{ClusterStatus, Finding};
+use defib_presentation::api::{CauseConfidence, HealthLevel};
 use serde::{Deserialize, Serialize};
 
 /// The diagnosis of a control plane.

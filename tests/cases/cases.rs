@@ -71,7 +71,7 @@ impl DiagnosisCase {
             if names.is_empty() { "none".to_owned() } else { names.join(" ") }
         };
         let full_mask = (1 << available.len()) - 1;
-        let is_healthy = self.expected.state == defib::api::HealthLevel::Healthy;
+        let is_healthy = self.expected.state == defib_presentation::api::HealthLevel::Healthy;
         let sets = std::iter::once(set(full_mask))
             .chain((0..full_mask).rev().map(set).filter(|set| is_healthy || is_played(set)));
         let play = |set: String| answer::play_case(&self.text, &set).map(|actual| (set, actual));

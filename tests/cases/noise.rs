@@ -4,7 +4,7 @@
 //! The weakness exists from the start, minutes before the outage. It is on the root cause's own node, where it misleads
 //! most. It is mild, because a severe one could be the cause.
 
-use defib::api::HealthLevel;
+use defib_presentation::api::HealthLevel;
 
 use super::{DiagnosisCase, GeneratedCase};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use defib::api::CauseConfidence;
+use defib_presentation::api::CauseConfidence;
 
 use super::{CaseResults, DiagnosisCase};
 

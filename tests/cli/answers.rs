@@ -3,8 +3,8 @@
 use std::os::unix::fs::DirBuilderExt;
 use std::process::Stdio;
 
-use defib::journal::Journal;
 use defib_engine::time::UnixMs;
+use defib_journal::Journal;
 
 use crate::{ChildGuard, CliEnv, decode_output, wait_until};
 
@@ -54,7 +54,7 @@ fn a_socket_that_could_not_be_made_is_made_later() {
     std::fs::create_dir(&socket).unwrap();
     let child = env.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let daemon = ChildGuard(child);
-    wait_until("the daemon holds the journal", || defib::journal::writer_pid(&env.journal_dir()).is_some());
+    wait_until("the daemon holds the journal", || defib_journal::writer_pid(&env.journal_dir()).is_some());
     std::fs::remove_dir(&socket).unwrap();
     wait_until("commands reach it", || env.run(&["status"]).1.contains("defib runs"));
     assert_eq!(daemon.terminate().1, 0);

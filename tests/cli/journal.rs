@@ -70,7 +70,7 @@ fn install_released_journal(env: &CliEnv, commit: &str) {
     let file = env.journal_dir().join("journal.sqlite");
     std::fs::copy(format!("{}/tests/older/{commit}/journal/journal.sqlite", env!("CARGO_MANIFEST_DIR")), &file)
         .unwrap();
-    let minute_ago = defib::clock::Clock::start().now().wall.0 - 60_000;
+    let minute_ago = defib_system::clock::Clock::start().now().wall.0 - 60_000;
     let mut sql = format!(
         "UPDATE intent SET reserved_at_ms = {minute_ago}, boot = NULL;
          UPDATE record SET at_ms = {minute_ago}, \
@@ -222,7 +222,7 @@ fn outage_minutes_accumulate_across_restarts() {
         // A command makes the event loop run, which accounts for the time so far.
         assert_eq!(env.run(&["pause", "--reason", "racks"]).0, 0);
         assert_eq!(daemon.terminate().1, 0);
-        let days = defib::journal::JournalReader::open(&env.journal_dir()).unwrap().days("prod", 0).unwrap();
+        let days = defib_journal::JournalReader::open(&env.journal_dir()).unwrap().days("prod", 0).unwrap();
         let outage: f64 = days.iter().map(|day| day.outage_minutes).sum();
         assert!(outage > before && days.iter().all(|day| day.outage_minutes <= day.watched_minutes), "{days:?}");
         before = outage;

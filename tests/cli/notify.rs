@@ -22,11 +22,11 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use defib::config::{ReceiverConfig, ReceiverKind};
-use defib::journal::{
+use defib_config::{ReceiverConfig, ReceiverKind};
+use defib_engine::time::UnixMs;
+use defib_journal::{
     DeliveredBody, Journal, JournalReader, NewRecord, NoticeBody, NoticeEvent, RecordBody, WriteBatch,
 };
-use defib_engine::time::UnixMs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -43,7 +43,7 @@ struct ReceivedRequest {
 }
 
 fn now() -> UnixMs {
-    defib::clock::Clock::start().now().wall
+    defib_system::clock::Clock::start().now().wall
 }
 
 /// Reads a request. One that was cut off by a kill does not count as sent.
@@ -420,7 +420,7 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
             critical: event != NoticeEvent::Degraded,
             ..NoticeBody::default()
         };
-        runtime.block_on(defib::notify::send_notification(&to, &notice, now())).unwrap();
+        runtime.block_on(defib_presentation::notify::send_notification(&to, &notice, now())).unwrap();
     };
     // Whether Alertmanager has forwarded an alert with this severity and status.
     let has_alert = |wanted: &str| {

@@ -2,8 +2,8 @@
 
 use std::process::{Command, Stdio};
 
-use defib::journal::{IntentOutcome, IntentRow, Journal, WriteBatch};
 use defib_engine::time::UnixMs;
+use defib_journal::{IntentOutcome, IntentRow, Journal, WriteBatch};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ fn outage_after_restart() -> CliEnv {
     let text = read_file(&stage.path("defib.yaml"));
     let port = text.split_once("apiserver: ").unwrap().1.split_once(',').unwrap().0;
     edit_config(&stage, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
-    let now = defib::clock::Clock::start().now().wall;
+    let now = defib_system::clock::Clock::start().now().wall;
     let fields = ["prod/R-1/2", "R-1", "prod", "restart-kubelet", "restart-service kubelet", "cp1", "service"];
     let [step, run, cluster, playbook, action, node, class] = fields.map(str::to_owned);
     let outcome = Some(IntentOutcome::Done);
@@ -173,6 +173,6 @@ fn daemon_exits_with_its_terminal() {
     let terminal = ChildGuard(terminal.spawn().unwrap());
     wait_until("it runs", || stage.run(&["status"]).1.contains("defib runs"));
     terminal.signal(Signal::SIGKILL);
-    wait_until("it has ended", || defib::journal::writer_pid(&stage.journal_dir()).is_none());
+    wait_until("it has ended", || defib_journal::writer_pid(&stage.journal_dir()).is_none());
     assert_eq!(count_in_history(&stage, "ended by SIGHUP"), 1);
 }

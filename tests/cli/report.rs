@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
-use defib::journal::{Journal, NewRecord, RecordBody, WriteBatch};
 use defib_engine::time::UnixMs;
+use defib_journal::{Journal, NewRecord, RecordBody, WriteBatch};
 use serde_json::{Value, json};
 
 use super::{DEFIB_BIN, decode_output};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use defib::journal::body::{RecordBody, TextBody};
-use defib::journal::{IntentOutcome as Row, Journal, JournalReader, WriteBatch, records};
 use defib_engine::time::UnixMs;
+use defib_journal::body::{RecordBody, TextBody};
+use defib_journal::{IntentOutcome as Row, Journal, JournalReader, WriteBatch, records};
 
 use super::{BASE_MS, FIRST_RUN_S, KILLED, SECOND_RUN_S, call_count, run_child, run_paused_child, step_outcomes};
 

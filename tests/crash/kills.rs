@@ -12,10 +12,10 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use defib::clock::BootTime;
-use defib::journal::{IntentRow, Journal, NewRecord, WriteBatch, records, restore};
 use defib_engine::record::{JournalRecord, RecordedCommand};
 use defib_engine::time::UnixMs;
+use defib_journal::{IntentRow, Journal, NewRecord, WriteBatch, records, restore};
+use defib_system::clock::BootTime;
 
 use super::BASE_MS;
 

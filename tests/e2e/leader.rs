@@ -4,12 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::awake_time::AwakeInstant;
-use defib::client::credential_cache::CredentialCache;
-use defib::client::etcd::EtcdMemberClient;
-use defib::client::tls::PemCredentialLoader;
-use defib::config;
+use defib_clusters::client::credential_cache::CredentialCache;
+use defib_clusters::client::etcd::EtcdMemberClient;
+use defib_clusters::client::tls::PemCredentialLoader;
 use defib_engine::observation::EtcdStatus;
+use defib_system::awake_time::AwakeInstant;
 
 use crate::support::E2eContext;
 
@@ -20,11 +19,11 @@ async fn status(member: &EtcdMemberClient) -> EtcdStatus {
 }
 
 pub(crate) fn moves_leader(stage: &E2eContext) {
-    let config = config::load_config(&stage.lab.layout().config()).unwrap();
+    let config = defib_config::load_config(&stage.lab.layout().config()).unwrap();
     let cluster = &config.clusters[0];
     let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd.as_ref().unwrap())));
     stage.in_ops(async || {
-        let connect = |node: &config::NodeConfig| {
+        let connect = |node: &defib_config::NodeConfig| {
             EtcdMemberClient::new(Arc::clone(&credential), SocketAddr::new(node.address, cluster.ports.etcd))
         };
         let members: Vec<EtcdMemberClient> = cluster.nodes.iter().map(connect).collect();

@@ -4,13 +4,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib::clock::Clock;
-use defib::config;
-use defib::observe::ClusterObserver;
+use defib_clusters::observe::ClusterObserver;
 use defib_engine::observation::{EtcdMetrics, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, TalosMachine};
 use defib_lab::LabNode;
 use defib_lab::fault::LabFault;
 use defib_lab::layout::ETCD_QUOTA_BYTES;
+use defib_system::clock::Clock;
 
 use crate::daemon::fetch;
 use crate::support::{E2eContext, wait_until};
@@ -26,9 +25,9 @@ async fn probe(
     stage: &E2eContext,
     node: LabNode,
     kind: ProbeKind,
-    metrics: Option<config::EtcdMetricsConfig>,
+    metrics: Option<defib_config::EtcdMetricsConfig>,
 ) -> ProbeData {
-    let mut config = config::load_config(&stage.lab.layout().config()).unwrap();
+    let mut config = defib_config::load_config(&stage.lab.layout().config()).unwrap();
     for cluster in &mut config.clusters {
         cluster.etcd_metrics = metrics.or(cluster.etcd_metrics);
     }
@@ -82,7 +81,7 @@ pub(crate) fn all_metrics_are_read(stage: &E2eContext) {
             }
 
             // The same over plain HTTP, on the dedicated port.
-            let plain = config::EtcdMetricsConfig { tls: false, port: 2381 };
+            let plain = defib_config::EtcdMetricsConfig { tls: false, port: 2381 };
             let ProbeData::EtcdMetrics(plain) = probe(stage, node, ProbeKind::EtcdMetrics, Some(plain)).await else {
                 panic!("no figures")
             };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use defib::client::talos::TalosClient;
+use defib_clusters::client::talos::TalosClient;
 use defib_engine::observation::PodContainer;
 use defib_lab::{LabComponent, LabFault, LabNode};
 
@@ -89,7 +89,7 @@ pub(crate) fn start_kubelet_with_talosconfig_only(stage: &E2eContext) {
     let _ = std::fs::remove_file(journal.with_extension("mark"));
     std::fs::create_dir_all(&playbooks).unwrap();
     // The shipped playbook, with a shorter wait.
-    let text = defib::playbook::builtin_text("start-kubelet").unwrap();
+    let text = defib_config::playbook::builtin_text("start-kubelet").unwrap();
     assert_eq!(text.matches("for: 5m").count(), 1);
     std::fs::write(playbooks.join("start-kubelet.yaml"), text.replace("for: 5m", "for: 20s")).unwrap();
     let nodes: String = LabNode::CONTROL_PLANES

@@ -92,7 +92,7 @@ fn playbook_config(
     let dir = format!("e2e-{playbook}-playbooks");
     let file = stage.lab.layout().run_dir().join(&dir).join(format!("{playbook}.yaml"));
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-    let shipped = defib::playbook::builtin_text(playbook).unwrap().to_owned();
+    let shipped = defib_config::playbook::builtin_text(playbook).unwrap().to_owned();
     let edited = playbook_edits.iter().fold(shipped, |text, (from, to)| {
         assert!(text.contains(from), "{text}");
         text.replace(from, to)

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use defib::client::ProbeError;
-use defib::client::talos::TalosActionError;
+use defib_clusters::client::ProbeError;
+use defib_clusters::client::talos::TalosActionError;
 use defib_engine::action::RebootMode;
 use defib_engine::observation::UnknownCause;
 use defib_lab::LabNode;

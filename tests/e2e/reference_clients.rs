@@ -10,9 +10,8 @@ use std::process::{Output, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use defib::client::credential_cache::CredentialCache;
-use defib::client::talos::{ConfigFileCredential, TalosClient};
-use defib::config;
+use defib_clusters::client::credential_cache::CredentialCache;
+use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
 use defib_lab::layout::{API_PORT, TALOS_PORT, VIP};
 use defib_lab::{LabNode, provide_reference_clients};
 use serde_json::{Value, json};
@@ -238,7 +237,7 @@ pub(crate) fn first_talosconfig(stage: &E2eContext) {
     await_talos_probes(stage, &config);
 
     stage.in_ops(async || {
-        let source = config::TalosCredential { talosconfig, context: None };
+        let source = defib_config::TalosCredential { talosconfig, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
         let talos = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address);
         let message = talos.restart_service("kubelet", deadline(), TIMEOUT * 3).await.unwrap();

@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::client::ProbeError;
-use defib::client::channel::CachedConnection;
-use defib::client::credential_cache::CredentialCache;
-use defib::client::tls::PemCredentialLoader;
-use defib::config;
+use defib_clusters::client::ProbeError;
+use defib_clusters::client::channel::CachedConnection;
+use defib_clusters::client::credential_cache::CredentialCache;
+use defib_clusters::client::tls::PemCredentialLoader;
 use defib_engine::observation::ProbeFailure;
 use defib_lab::LabNode;
 use etcd_client::{Channel, Client, Error};
@@ -30,7 +29,7 @@ pub(crate) struct EtcdTestClient {
 
 impl EtcdTestClient {
     pub(crate) fn new(stage: &E2eContext, node: LabNode) -> EtcdTestClient {
-        let config = config::load_config(&stage.lab.layout().config()).unwrap();
+        let config = defib_config::load_config(&stage.lab.layout().config()).unwrap();
         let cluster = &config.clusters[0];
         let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd.as_ref().unwrap())));
         let node = cluster.nodes.iter().find(|candidate| candidate.name == node.to_string()).unwrap();

@@ -7,9 +7,8 @@ use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::client::credential_cache::CredentialCache;
-use defib::client::talos::{ConfigFileCredential, TalosClient};
-use defib::config;
+use defib_clusters::client::credential_cache::CredentialCache;
+use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
 use serde_json::json;
 
 use crate::reference_clients::await_talos_probes;
@@ -77,8 +76,10 @@ pub(crate) fn is_read_and_restarted(stage: &E2eContext) {
     await_talos_probes(stage, &config);
 
     let daemon = stage.spawn_daemon(&config);
-    let source =
-        config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some("lab".to_owned()) };
+    let source = defib_config::TalosCredential {
+        talosconfig: stage.lab.layout().talosconfig(),
+        context: Some("lab".to_owned()),
+    };
     let talos = || {
         let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(&source)));
         TalosClient::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use defib::journal::{JournalReader, RecordRow};
+use defib_journal::{JournalReader, RecordRow};
 use defib_lab::{Lab, LabNode};
 
 /// The binary under test.

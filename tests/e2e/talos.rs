@@ -159,7 +159,7 @@ pub(crate) fn long_drills(stage: &E2eContext) {
     let playbooks = stage.lab.layout().run_dir().join("e2e-long-drills-playbooks");
     std::fs::create_dir_all(&playbooks).unwrap();
     let shorter_wait =
-        defib::playbook::builtin_text("restart-kubelet").unwrap().replace("pod-settled: 5m", "pod-settled: 20s");
+        defib_config::playbook::builtin_text("restart-kubelet").unwrap().replace("pod-settled: 5m", "pod-settled: 20s");
     std::fs::write(playbooks.join("restart-kubelet.yaml"), shorter_wait).unwrap();
     let edits = [
         ("mode: observe", "mode: act\nplaybooks: e2e-long-drills-playbooks"),

@@ -4,18 +4,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::client::ProbeError;
-use defib::client::credential_cache::CredentialCache;
-use defib::client::talos::{ConfigFileCredential, TalosActionError, TalosClient};
-use defib::clock::Clock;
-use defib::config;
-use defib::observe::{ClusterObserver, scheduler};
+use defib_clusters::client::ProbeError;
+use defib_clusters::client::credential_cache::CredentialCache;
+use defib_clusters::client::talos::{ConfigFileCredential, TalosActionError, TalosClient};
+use defib_clusters::observe::{ClusterObserver, scheduler};
 use defib_engine::event::EngineEvent;
 use defib_engine::observation::{
     CONTROLLER_MANAGER, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
 };
 use defib_lab::layout::TALOS_PORT;
 use defib_lab::{LabComponent, LabFault, LabNode};
+use defib_system::clock::Clock;
 use nix::sys::signal::Signal;
 
 use crate::support::{E2eContext, wait_until};
@@ -27,8 +26,10 @@ pub(crate) fn deadline() -> tokio::time::Instant {
 }
 
 pub(crate) fn talos_client(stage: &E2eContext, node: LabNode, context: &str) -> TalosClient {
-    let source =
-        config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some(context.to_owned()) };
+    let source = defib_config::TalosCredential {
+        talosconfig: stage.lab.layout().talosconfig(),
+        context: Some(context.to_owned()),
+    };
     TalosClient::new(
         Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))),
         SocketAddr::from((node.address(), TALOS_PORT)),
@@ -102,7 +103,7 @@ pub(crate) fn rejects_foreign_certificate(stage: &E2eContext) {
     let file = layout.run_dir().join("e2e-stranger-talosconfig");
     std::fs::write(&file, text).unwrap();
     stage.in_ops(async || {
-        let source = config::TalosCredential { talosconfig: file, context: None };
+        let source = defib_config::TalosCredential { talosconfig: file, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
         let error = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address)
             .services(TIMEOUT)
@@ -244,7 +245,7 @@ pub(crate) fn etcd_through_talos(stage: &E2eContext) {
 /// result is stale.
 pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
     stage.in_ops(async || {
-        let clusters = config::load_config(&stage.lab.layout().config()).unwrap().clusters;
+        let clusters = defib_config::load_config(&stage.lab.layout().config()).unwrap().clusters;
         let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
         let (_sender, requests) = tokio::sync::mpsc::channel(1);
         let (out, mut events) = tokio::sync::mpsc::channel(64);

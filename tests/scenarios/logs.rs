@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use defib::observe::disk_errors::DiskErrorCollector;
-use defib::observe::dmesg::OomKillCollector;
-use defib::observe::kernel_stalls::StallCollector;
-use defib::observe::{exit_logs, image_pull, klog};
+use defib_clusters::observe::disk_errors::DiskErrorCollector;
+use defib_clusters::observe::dmesg::OomKillCollector;
+use defib_clusters::observe::kernel_stalls::StallCollector;
+use defib_clusters::observe::{exit_logs, image_pull, klog};
 use defib_engine::observation::{KernelLog, KubeletLog};
 use defib_engine::time::MonotonicTime;
 

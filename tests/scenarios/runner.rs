@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use defib::journal::{NewRecord, records, restore};
 use defib_engine::action::ActionClass;
 use defib_engine::command::CommandReply;
 use defib_engine::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
@@ -30,11 +29,11 @@ use defib_engine::saved::SavedState;
 use defib_engine::settings::{ClusterSettings, OperatingMode};
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
+use defib_journal::{NewRecord, records, restore};
 
 use self::setup::ClusterSetup;
-use super::credentials;
-use super::render;
 use super::world::{ScenarioWorld, WALL_START_MS, parse_duration};
+use super::{credentials, render};
 
 /// Time until a batch is durable.
 const STORE_LATENCY: Duration = Duration::from_millis(5);
@@ -47,7 +46,8 @@ const MAX_DURATION: Duration = Duration::from_secs(3 * 3_600);
 
 /// The shipped playbooks, parsed once: parsing takes longer than playing several minutes.
 static PLAYBOOKS: LazyLock<Result<Vec<Playbook>, String>> = LazyLock::new(|| {
-    defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())
+    defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
+        .map_err(|problems| problems.to_string())
 });
 
 /// One cluster's simulated world, engine and journal.
@@ -247,7 +247,7 @@ impl ScenarioRunner {
         if self.now > MonotonicTime(0) {
             return Err("a playbook is given before time passes".to_owned());
         }
-        let playbook = defib::playbook::parse_playbook(std::path::Path::new("scenario"), yaml)
+        let playbook = defib_config::playbook::parse_playbook(std::path::Path::new("scenario"), yaml)
             .map_err(|reason| reason.to_string())?;
         match self.settings.playbooks.iter_mut().find(|known| known.name == playbook.name) {
             Some(known) => *known = playbook,

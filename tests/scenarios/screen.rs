@@ -1,9 +1,10 @@
 //! The input line `screen`: what `defib status` would print at this moment.
 
-use defib::api::{self, StateContext, WatchedCluster};
-use defib::history::JournalHistory;
-use defib::journal::{NewRecord, RecordRow};
 use defib_engine::observation::{ProbeKind, ProbeRequirement};
+use defib_journal::{NewRecord, RecordRow};
+use defib_presentation::api;
+use defib_presentation::api::{StateContext, WatchedCluster};
+use defib_presentation::history::JournalHistory;
 
 use super::ScenarioRunner;
 

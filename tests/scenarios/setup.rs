@@ -81,7 +81,7 @@ impl ClusterSetup {
             }
             ["threshold", finding, key, value] => {
                 let rule = diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
-                defib::config::set_threshold(&mut cluster_settings.thresholds, rule, key, value)?;
+                defib_config::set_threshold(&mut cluster_settings.thresholds, rule, key, value)?;
             }
             ["without", kinds @ ..] => {
                 for name in kinds {

@@ -4,9 +4,9 @@
 
 use defib_engine::action::{Action, ActionClass, PRIORITY_CPU_UNITS, VmOperation};
 use defib_engine::time::MonotonicTime;
-use defib_model::ClusterModel;
-use defib_model::node::MachineState;
-use defib_model::world::SimulatedStep;
+use defib_simulator::ClusterModel;
+use defib_simulator::node::MachineState;
+use defib_simulator::world::SimulatedStep;
 
 use crate::invariants::{CLEAR_LAG, DETECTION_LAG, InvariantViolation};
 

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use defib::daemon::replay;
-use defib::journal::recording::Recording;
 use defib_engine::check::{GUARDS, GuardSet};
+use defib_journal::recording::Recording;
 use libtest_mimic::{Failed, Trial};
 
 use crate::play::{CrashPoint, CrashWrite, WriteSide};
@@ -190,7 +190,7 @@ fn check_recordings_replay() -> Result<(), Failed> {
             let replayed = Recording::read(&path).map_err(|error| error.to_string()).and_then(|recording| {
                 let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
                 let playbooks =
-                    defib::playbook::load_recorded(&texts, None).map_err(|problems| problems.to_string())?;
+                    defib_config::playbook::load_recorded(&texts, None).map_err(|problems| problems.to_string())?;
                 let settings = replay::recorded_settings(&recording.header, playbooks);
                 let result = replay::replay_recording(&recording, &settings, &settings);
                 Ok((recording.header.from_start, result))

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::play::{CrashPoint, CrashWrite, JournalBehavior, SimulatedDaemon, WriteSide};
-use crate::single::SingleFault;
-use defib::playbook;
+use defib_config::playbook;
 use defib_engine::command::{OperatorAction, RecoveryRequest};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
-use defib_model::ClusterModel;
-use defib_model::fault::{
+use defib_simulator::fault::{
     BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS, REFUSAL_FAULTS, SUBTLE_FAULTS, UNREPAIRABLE_FAULTS,
 };
-use defib_model::rng::SplitMix64;
-use defib_model::vip::VipMode;
-use defib_model::world;
+use defib_simulator::rng::SplitMix64;
+use defib_simulator::vip::VipMode;
+use defib_simulator::{ClusterModel, world};
+
+use crate::play::{CrashPoint, CrashWrite, JournalBehavior, SimulatedDaemon, WriteSide};
+use crate::single::SingleFault;
 
 /// The uneventful period at the start: a pod counts as settled after five minutes.
 const QUIET_SECS: u64 = 330;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::time::MonotonicTime;
-use defib_model::ClusterModel;
+use defib_simulator::ClusterModel;
 
 use crate::invariants::InvariantViolation;
 use crate::play::{SimulatedDaemon, TraceEntry};

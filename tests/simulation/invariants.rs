@@ -3,10 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::beneath::raises_cpu_share;
-use crate::node_history::NodeHistory;
-use crate::play::TraceEntry;
-use crate::stake::HarmBaseline;
 use defib_engine::action::{Action, ActionClass, RestartableContainer};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::ledger::DISRUPTION_SPACING;
@@ -15,9 +11,14 @@ use defib_engine::observation::ProbeKind;
 use defib_engine::record::{JournalRecord, RecordedCommand};
 use defib_engine::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
-use defib_model::ClusterModel;
-use defib_model::node::{ProcessState, SimulatedNode};
-use defib_model::world::SimulatedStep;
+use defib_simulator::ClusterModel;
+use defib_simulator::node::{ProcessState, SimulatedNode};
+use defib_simulator::world::SimulatedStep;
+
+use crate::beneath::raises_cpu_share;
+use crate::node_history::NodeHistory;
+use crate::play::TraceEntry;
+use crate::stake::HarmBaseline;
 
 /// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
 pub(crate) const DETECTION_LAG: Duration = Duration::from_secs(12);
@@ -329,7 +330,7 @@ impl InvariantChecker {
     ) -> Option<InvariantViolation> {
         let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
         // A custom playbook may be triggered by a mere risk on a working machine; a built-in one may not.
-        let is_builtin = defib::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
+        let is_builtin = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
         let healthy = node.healthy_since.is_some_and(|since| now.since(since) > CLEAR_LAG);
         let healthy = if is_builtin { observable } else { healthy };
         let ran =

@@ -2,8 +2,8 @@
 
 use defib_engine::observation::NodeName;
 use defib_engine::time::MonotonicTime;
-use defib_model::ClusterModel;
-use defib_model::node::{NodeFaults, ProcessState, SimulatedNode};
+use defib_simulator::ClusterModel;
+use defib_simulator::node::{NodeFaults, ProcessState, SimulatedNode};
 
 use crate::beneath::VmInvariantState;
 

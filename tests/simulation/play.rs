@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use defib::driver::{EngineDriver, EnginePorts};
 use defib_engine::action::{Action, ActionClass};
 use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand};
 use defib_engine::event::{EngineEvent, StepPermit};
@@ -17,13 +18,11 @@ use defib_engine::route::ApiRoute;
 use defib_engine::saved::SavedState;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-
-use defib::driver::{EngineDriver, EnginePorts};
-use defib::journal::recording::{FlightRecorder, RecordingWriter};
-use defib::journal::restore;
-use defib_model::ClusterModel;
-use defib_model::rng::SplitMix64;
-use defib_model::world::{START_TIME, SimulatedStep, SimulatedWorld};
+use defib_journal::recording::{FlightRecorder, RecordingWriter};
+use defib_journal::restore;
+use defib_simulator::ClusterModel;
+use defib_simulator::rng::SplitMix64;
+use defib_simulator::world::{START_TIME, SimulatedStep, SimulatedWorld};
 
 const MAX_TRACE_ENTRIES: usize = 100_000;
 

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use defib::playbook;
+use defib_config::playbook;
 use defib_engine::finding::Severity;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_model::fault::{Fault, FaultKind};
-use defib_model::vip::VipMode;
-use defib_model::{ClusterModel, world};
+use defib_simulator::fault::{Fault, FaultKind};
+use defib_simulator::vip::VipMode;
+use defib_simulator::{ClusterModel, world};
 use libtest_mimic::Failed;
 
 use crate::play::SimulatedDaemon;

@@ -32,18 +32,19 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use crate::play::{CrashPoint, SimulatedDaemon, TraceEntry};
 use chance::SimulationScript;
 use company::InstanceGroup;
 use defib_engine::check::{GUARDS, GuardSet};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_model::ClusterModel;
+use defib_simulator::ClusterModel;
 use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
 use serde_json::json;
 use tally::SimulationStats;
+
+use crate::play::{CrashPoint, SimulatedDaemon, TraceEntry};
 
 /// An operator restarts a kubelet that has been left stopped for this long.
 const OPERATOR_DELAY_SECS: u64 = 600;

@@ -9,10 +9,10 @@
 //! playbook repairs the holder as quickly; and `reboot-unrevived`, because in the model a kubelet restart always ends a
 //! back-off.
 
-use defib_model::ClusterModel;
-use defib_model::fault::{BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS};
-use defib_model::rng::SplitMix64;
-use defib_model::vip::VipMode;
+use defib_simulator::ClusterModel;
+use defib_simulator::fault::{BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS};
+use defib_simulator::rng::SplitMix64;
+use defib_simulator::vip::VipMode;
 
 /// A single fault with its start, its end and its recovery bound.
 #[derive(Clone, Debug)]

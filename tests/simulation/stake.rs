@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_engine::time::MonotonicTime;
-use defib_model::ClusterModel;
+use defib_simulator::ClusterModel;
 
 /// A loss this soon after a step is not caused by it.
 const MIN_STEP_EFFECT_DELAY: Duration = Duration::from_millis(200);

@@ -22,7 +22,7 @@ pub(crate) fn regenerate_page(current: &str) -> Result<String, String> {
     let (before, rest) =
         current.split_once(BEGIN_MARKER).ok_or_else(|| format!("{CONFIG_DOC} has no {BEGIN_MARKER:?}"))?;
     let (_, after) = rest.split_once(END_MARKER).ok_or_else(|| format!("{CONFIG_DOC} has no {END_MARKER:?}"))?;
-    let schema = defib::config::config_schema();
+    let schema = defib_config::config_schema();
     let mut page = format!("{before}{BEGIN_MARKER}");
     let separate = SEPARATE_TABLES.map(|(key, title)| (title, &schema["properties"][key]));
     for (title, node) in [("Keys for all clusters", &schema)].into_iter().chain(separate) {
@@ -81,7 +81,7 @@ fn every_key_has_its_row() -> Result<(), String> {
     let page = regenerate_page(&format!("before {BEGIN_MARKER}stale{END_MARKER} behind"))?;
     assert!(page.starts_with("before ") && page.ends_with(" behind") && !page.contains("stale"), "{page}");
     // Each key has one description in the schema, however deep it stands.
-    let keys = defib::config::config_schema()["properties"].to_string().matches("\"description\":").count();
+    let keys = defib_config::config_schema()["properties"].to_string().matches("\"description\":").count();
     assert_eq!(page.lines().filter(|line| line.starts_with("| `")).count(), keys, "{page}");
     assert!(self::regenerate_page("no marks").is_err());
     Ok(())

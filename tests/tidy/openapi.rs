@@ -11,7 +11,7 @@ use super::{find_files, read_file, repo_root};
 
 const OPENAPI_FILE: &str = "docs/openapi.json";
 /// The directories with the types, each with the prefix of its schema names.
-const TYPE_DIRS: [(&str, &str); 2] = [("src/show/api", ""), ("src/journal", "Journal")];
+const TYPE_DIRS: [(&str, &str); 2] = [("src/presentation/api", ""), ("src/journal", "Journal")];
 
 /// A parsed type, field or variant, with its comments, attributes and children.
 #[derive(Clone, Debug, Default)]
@@ -252,7 +252,7 @@ fn build_document() -> Result<String, String> {
                  added, but never renamed or removed.";
     let document = json!({
         "openapi": "3.1.0",
-        "info": { "title": "defib", "version": defib::api::API_VERSION.to_string(), "description": description },
+        "info": { "title": "defib", "version": defib_presentation::api::API_VERSION.to_string(), "description": description },
         "paths": build_paths(&mut types)?,
         "components": { "schemas": types.schemas },
     });

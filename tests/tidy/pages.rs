@@ -42,7 +42,7 @@ fn every_path_in_the_docs_exists() -> Result<(), String> {
 #[test]
 fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
     let page = super::read_file(&super::repo_root().join("docs/configuration.md"))?;
-    for playbook in defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+    for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
     {
         let key = match playbook.proof {

@@ -18,7 +18,7 @@ use defib_engine::time::HumanDuration;
 
 /// Returns each page's file name in `docs/reference` and its text.
 pub(crate) fn generate_pages() -> Result<Vec<(&'static str, String)>, String> {
-    let shipped = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+    let shipped = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?;
     Ok(vec![
         ("findings.md", build_page("Findings", write_findings)),
@@ -134,8 +134,10 @@ fn write_playbooks(page: &mut String, shipped: &[Playbook]) {
             repairs: _,
         } = playbook;
         let _ = write!(page, "\n## {name}\n\n");
-        let text =
-            defib::playbook::BUILTIN_PLAYBOOKS.iter().find(|(shipped, _)| shipped == name).map_or("", |(_, text)| text);
+        let text = defib_config::playbook::BUILTIN_PLAYBOOKS
+            .iter()
+            .find(|(shipped, _)| shipped == name)
+            .map_or("", |(_, text)| text);
         for line in text.lines().map_while(|line| line.strip_prefix('#')) {
             let _ = writeln!(page, "{}", line.trim_start());
         }

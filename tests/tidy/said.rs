@@ -58,7 +58,7 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
         }
         require(format!("check {check} that holds"), " hold     ", vec![format!(": {check}: ")]);
     }
-    for playbook in defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+    for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
     {
         let name = &playbook.name;

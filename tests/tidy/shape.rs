@@ -11,12 +11,12 @@ const MAX_FUNCTION_LINES: usize = 70;
 
 /// Functions that are longer, each with its file. The list may only shrink.
 const KNOWN_LONG_FUNCTIONS: &[(&str, &str)] = &[
-    ("src/show/api/state.rs", "state"),
-    ("src/daemon.rs", "round"),
-    ("src/daemon/rehearsal.rs", "rehearse"),
+    ("src/presentation/api/state.rs", "state"),
+    ("src/defib/daemon.rs", "round"),
+    ("src/defib/daemon/rehearsal.rs", "rehearse"),
     ("src/engine/check/quorum.rs", "judge"),
     ("src/engine/cluster/recover.rs", "advance"),
-    ("src/model/world.rs", "perform"),
+    ("src/simulator/world.rs", "perform"),
     ("tests/scenarios/runner.rs", "new"),
     ("tests/scenarios/node.rs", "facts"),
     ("tests/scenarios/node.rs", "set"),

@@ -9,8 +9,8 @@ pub(crate) struct SourceFile {
 }
 
 impl SourceFile {
-    /// Returns whether the file is in one of these modules: `src/show/web` matches both the directory and
-    /// `src/show/web.rs`.
+    /// Returns whether the file is in one of these modules: `src/presentation/web` matches both the directory and
+    /// `src/presentation/web.rs`.
     fn is_under(&self, modules: &[&str]) -> bool {
         let within = |module: &str| self.path.strip_prefix(module).is_some_and(|rest| rest.starts_with(['/', '.']));
         modules.iter().any(|module| within(module))
@@ -37,7 +37,7 @@ impl SourceFile {
         self.code_lines().filter_map(hit).collect()
     }
 
-    /// Returns the lines that refer to one of these modules of a crate: `crate::web`, `defib::web`, `crate::{api,
+    /// Returns the lines that refer to one of these modules of a crate: `crate::web`, `defib_presentation::web`, `crate::{api,
     /// web}`.
     fn find_module_uses(&self, krate: &str, modules: &[&str]) -> Vec<String> {
         let hit = |(number, line): (usize, &str)| {
@@ -157,18 +157,18 @@ pub(crate) fn observers_only_observe(sources: &[SourceFile]) -> Vec<String> {
 pub(crate) fn drivers_are_used_through_their_trait(sources: &[SourceFile]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.is_under(&["src"]));
     let others = others.filter(|source| {
-        !source.is_under(&["src/clusters/hypervisor", "src/file_checks", "src/cli/credentials/proxmox"])
+        !source.is_under(&["src/clusters/hypervisor", "src/defib/file_checks", "src/defib/cli/credentials/proxmox"])
     });
     others.flat_map(|source| source.find_module_uses("hypervisor", &["proxmox"])).collect()
 }
 
 /// Presentation code reads status and records, never the engine's state machines or the simulator.
 pub(crate) fn presentation_avoids_engine_internals(sources: &[SourceFile]) -> Vec<String> {
-    let presentation = sources.iter().filter(|source| source.is_under(&["src/show"]));
+    let presentation = sources.iter().filter(|source| source.is_under(&["src/presentation"]));
     let model = presentation
         .clone()
         .filter(|source| !source.is_test())
-        .flat_map(|source| source.find_names(&["use defib_model"]));
+        .flat_map(|source| source.find_names(&["use defib_simulator"]));
     presentation
         .flat_map(|source| source.find_module_uses("defib_engine", &["fleet", "cluster"]))
         .chain(model)
@@ -178,13 +178,13 @@ pub(crate) fn presentation_avoids_engine_internals(sources: &[SourceFile]) -> Ve
 /// Only the daemon and the command line put the parts together.
 pub(crate) fn only_daemon_and_cli_compose(sources: &[SourceFile]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_test());
-    let others = others.filter(|source| !source.is_under(&["src/daemon", "src/cli", "src/main"]));
+    let others = others.filter(|source| !source.is_under(&["src/defib/daemon", "src/defib/cli", "src/defib/main"]));
     others.flat_map(|source| source.find_module_uses("crate", &["daemon", "driver", "cli"])).collect()
 }
 
 /// The command line talks to the daemon through the `api` types, and does not depend on the server.
 pub(crate) fn cli_does_not_use_web(sources: &[SourceFile]) -> Vec<String> {
-    let commands = sources.iter().filter(|source| source.is_under(&["src/cli"]));
+    let commands = sources.iter().filter(|source| source.is_under(&["src/defib/cli"]));
     commands.flat_map(|source| source.find_module_uses("crate", &["web"])).collect()
 }
 
@@ -192,7 +192,7 @@ pub(crate) fn cli_does_not_use_web(sources: &[SourceFile]) -> Vec<String> {
 pub(crate) fn guards_are_never_disabled(sources: &[SourceFile]) -> Vec<String> {
     let production =
         sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_under(&["src/engine/check"]));
-    let can_act = production.clone().filter(|source| !source.is_under(&["src/daemon/replay"]));
+    let can_act = production.clone().filter(|source| !source.is_under(&["src/defib/daemon/replay"]));
     production
         .flat_map(|source| source.find_names(&["all_but"]))
         .chain(can_act.flat_map(|source| source.find_names(&["of_recording"])))
@@ -217,7 +217,7 @@ pub(crate) fn modules_have_doc_comments(sources: &[SourceFile]) -> Vec<String> {
 /// Files and directories are created through `private`, never with the umask's mode.
 pub(crate) fn file_modes_are_explicit(sources: &[SourceFile]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_test());
-    let others = others.filter(|source| !source.is_under(&["src/base/private_files"]));
+    let others = others.filter(|source| !source.is_under(&["src/system/private_files"]));
     let hit = |source: &SourceFile| {
         let find_creation =
             |line: &str| ["create_dir", "fs::write(", "File::create"].into_iter().find(|name| line.contains(name));
@@ -229,8 +229,9 @@ pub(crate) fn file_modes_are_explicit(sources: &[SourceFile]) -> Vec<String> {
 
 /// Only the command line prints, apart from tests and the build script.
 pub(crate) fn only_the_command_line_prints(sources: &[SourceFile]) -> Vec<String> {
-    let others =
-        sources.iter().filter(|source| !source.is_under(&["src/cli", "src/main", "src/clusters/build", "tests"]));
+    let others = sources
+        .iter()
+        .filter(|source| !source.is_under(&["src/defib/cli", "src/defib/main", "src/clusters/build", "tests"]));
     others.flat_map(|source| source.find_names(&["println!", "eprintln!", "print!", "eprint!", "dbg!"])).collect()
 }
 

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 

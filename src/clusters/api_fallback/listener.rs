@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use defib_base::listener::bind_with_retry;
-use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::NodeName;
 use defib_engine::route::ApiRoute;
+use defib_system::listener::bind_with_retry;
+use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};

@@ -38,11 +38,10 @@ use std::time::Duration;
 use defib_config::ClusterConfig;
 use defib_engine::observation::ClusterId;
 use defib_engine::route::ApiRoute;
-use tokio::sync::watch;
-
 pub use fallback_metrics::describe_metrics;
 use kubeconfig::KubeconfigWriter;
 use listener::{FallbackListener, ListenerSettings};
+use tokio::sync::watch;
 
 /// File descriptors that are reserved for the rest of the process.
 const RESERVED_DESCRIPTORS: usize = 256;

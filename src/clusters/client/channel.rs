@@ -16,21 +16,21 @@ mod shared_dial;
 
 use std::convert::Infallible;
 use std::error::Error as _;
-use std::fmt;
 use std::future::{Ready, pending, ready};
-use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use std::{fmt, io};
 
-use defib_base::awake_time::{AwakeInstant, sleep_until, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_system::awake_time::{AwakeInstant, sleep_until, timeout_at};
 use http_body_util::LengthLimitError;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use shared_dial::{DIAL_TIMEOUT, DialState, SharedDial};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -42,7 +42,6 @@ use tonic::{Code, Status};
 use super::connection_age::ConnectionAge;
 use super::disconnect::{DisconnectNotifier, OnDisconnect};
 use super::{CONNECT_TIMEOUT, ProbeError, failure, handshake_queue, sanitize_detail, tls};
-use shared_dial::{DIAL_TIMEOUT, DialState, SharedDial};
 
 /// When a server does not respond, its address is redialed at most this long before the deadline. Slightly longer than
 /// the connect timeout.

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use defib_base::awake_time::AwakeInstant;
+use defib_system::awake_time::AwakeInstant;
 use rustls::pki_types::UnixTime;
 
 use super::certificate::not_after;

@@ -8,9 +8,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_base::file::{self, FileStamp};
-use defib_base::yaml::{YamlError, YamlErrors};
 use defib_config::{KubeconfigUser, KubernetesCredential, TalosCredential};
+use defib_formats::yaml::{YamlError, YamlErrors};
+use defib_system::file;
+use defib_system::file::FileStamp;
 use rustls::ClientConfig;
 
 use super::credential_cache::{ClientAuth, CredentialCache, CredentialMetadata, CredentialSource};

@@ -11,8 +11,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use defib_base::awake_time::{self, timeout_at};
 use defib_engine::observation::UnknownCause;
+use defib_system::awake_time;
+use defib_system::awake_time::timeout_at;
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
 use tokio::sync::watch;

@@ -5,8 +5,8 @@ use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, UnknownCause};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};

@@ -12,10 +12,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_config::{ClusterConfig, VipAddress, VipConfig};
 use defib_engine::observation::{ProbePath, UnknownCause};
 use defib_engine::settings::VipProvider;
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use tokio::task::JoinSet;
 
 use super::credential_cache::CredentialCache;

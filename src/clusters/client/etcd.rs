@@ -17,8 +17,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use defib_base::awake_time;
 use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage};
+use defib_system::awake_time;
 use etcd_client::{Channel, Client, Error, GetOptions};
 use http_body_util::Limited;
 use tonic::Status;

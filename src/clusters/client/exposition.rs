@@ -7,9 +7,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_base::promtext::{MetricsScanner, PrometheusSample};
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_formats::promtext::{MetricsScanner, PrometheusSample};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use http_body_util::{BodyExt, Full};
 use hyper::Response;
 use hyper::body::{Bytes, Incoming};

@@ -7,8 +7,8 @@
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use tokio::net::TcpStream;
 
 use super::{CONNECT_TIMEOUT, ProbeError, sanitize_detail, tls};

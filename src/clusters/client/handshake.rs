@@ -7,8 +7,8 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::awake_time::AwakeInstant;
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 

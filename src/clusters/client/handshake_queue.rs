@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::awake_time::{AwakeInstant, timeout, timeout_at};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::Connect;

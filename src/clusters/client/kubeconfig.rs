@@ -8,8 +8,9 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_base::kubeconfig::{KubeconfigContext, MAX_BYTES, parse_bool, resolve_context};
-use defib_base::yaml::{self, YamlNode, YamlReader, YamlValue};
+use defib_formats::kubeconfig::{KubeconfigContext, MAX_BYTES, parse_bool, resolve_context};
+use defib_formats::yaml;
+use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
 use rustls::pki_types::ServerName;
 
 use super::credential::{ContextCredential, CredentialError};

@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, sleep_until, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use defib_engine::time::UnixMs;
+use defib_system::awake_time::{AwakeInstant, sleep_until, timeout_at};
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{Builder, SendRequest};
@@ -39,8 +39,7 @@ use super::connection_age::ConnectionAge;
 use super::credential_cache::{ClientAuth, CredentialCache};
 use super::disconnect::{DisconnectNotifier, OnDisconnect};
 use super::failure::{classify_io_error, dial};
-use super::{CONNECT_TIMEOUT, ProbeError, sanitize_detail};
-use super::{dns, handshake_queue, tls};
+use super::{CONNECT_TIMEOUT, ProbeError, dns, handshake_queue, sanitize_detail, tls};
 
 /// The reason reported when the server authenticates the client but no role permits the request.
 pub(crate) const FORBIDDEN_REASON: &str = "status 403";

@@ -84,7 +84,7 @@ impl From<ProbeError> for ProbeOutcome {
 /// replaces backticks, which mark defib's own commands.
 pub fn sanitize_detail(text: &str) -> String {
     let blank_control = |c: char| if c.is_control() { ' ' } else { c };
-    defib_base::sanitize::replace_backticks(
+    defib_formats::sanitize::replace_backticks(
         &text.trim().chars().take(MAX_DETAIL_CHARS).map(blank_control).collect::<String>(),
     )
 }

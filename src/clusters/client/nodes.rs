@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::ProbeFailure;
+use defib_system::awake_time::AwakeInstant;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -109,7 +109,7 @@ pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Writes a file and returns its path.
 pub(crate) fn write_file(directory: &Path, name: &str, text: &str) -> PathBuf {
     let file = directory.join(name);
-    defib_base::private_files::write_atomic(&file, text).unwrap();
+    defib_system::private_files::write_atomic(&file, text).unwrap();
     file
 }
 

@@ -11,8 +11,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use defib_base::pem::{self, PemBlock, PemError};
 use defib_config::PemFilePaths;
+use defib_formats::pem;
+use defib_formats::pem::{PemBlock, PemError};
+use key_pair::KeyPairError;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -21,7 +23,6 @@ use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 
 use super::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
 use super::{ProbeError, certificate};
-use key_pair::KeyPairError;
 
 pub(crate) mod custom_verifier;
 mod errors;
@@ -131,7 +132,7 @@ struct LoadedCredential {
 
 /// The modification time and length of each file; `None` for an in-memory source. If any of them changes, all files are
 /// reloaded.
-type FileStamps = [Option<defib_base::file::FileStamp>; 3];
+type FileStamps = [Option<defib_system::file::FileStamp>; 3];
 
 /// Loads a certificate and its key, such as those of a signing CA.
 ///

@@ -6,10 +6,10 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use defib_base::private_files;
 use defib_engine::event::StepPermit;
 use defib_engine::observation::PodContainer;
 use defib_engine::record::StepOutcome;
+use defib_system::private_files;
 
 use crate::client::ProbeError;
 use crate::client::talos::TalosClient;

@@ -19,10 +19,10 @@ mod start_service;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use defib_base::clock::Clock;
 use defib_engine::action::Action;
 use defib_engine::event::{EngineEvent, StepPermit};
 use defib_engine::record::StepOutcome;
+use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 
 pub use self::pending_calls::{PendingTalosCall, PendingTalosCalls};

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake_time::{self, AwakeInstant};
 use defib_engine::observation::EtcdStatus;
 use defib_engine::record::StepOutcome;
 use defib_engine::time::HumanDuration;
+use defib_system::awake_time;
+use defib_system::awake_time::AwakeInstant;
 
 use super::outcome::StepError;
 use crate::client::ProbeError;

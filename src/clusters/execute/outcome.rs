@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use defib_base::awake_time;
 use defib_engine::observation::ProbeFailure;
 use defib_engine::record::StepOutcome;
 use defib_engine::time::HumanDuration;
+use defib_system::awake_time;
 
 use crate::client::ProbeError;
 use crate::client::talos::TalosActionError;

@@ -13,11 +13,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
-use defib_base::private_files;
 use defib_engine::event::StepPermit;
 use defib_engine::observation::EtcdStatus;
 use defib_engine::record::StepOutcome;
+use defib_system::awake_time::AwakeInstant;
+use defib_system::private_files;
 
 use super::outcome::{self, StepError};
 use crate::client::etcd::EtcdMemberClient;

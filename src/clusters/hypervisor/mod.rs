@@ -10,11 +10,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
-use defib_config as config;
 use defib_engine::action::{VmLocation, VmOperation};
 use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
 use defib_engine::record::StepOutcome;
+use defib_system::awake_time::AwakeInstant;
 
 use crate::client::ProbeError;
 use crate::client::etcd::EtcdMemberClient;
@@ -44,7 +43,7 @@ pub trait HypervisorDriver: Debug + Send + Sync {
     /// Returns a message for each privilege that the configured credentials lack, globally or on these VMs.
     fn missing_privileges<'a>(
         &'a self,
-        settings: &'a config::HypervisorConfig,
+        settings: &'a defib_config::HypervisorConfig,
         vm_ids: &'a [u64],
     ) -> DriverFuture<'a, Vec<String>>;
 }
@@ -93,7 +92,7 @@ pub struct VmRequest<'a> {
 }
 
 /// Builds the driver for this configuration, without opening files or connections.
-pub fn build_driver(settings: &config::HypervisorConfig) -> Arc<dyn HypervisorDriver> {
+pub fn build_driver(settings: &defib_config::HypervisorConfig) -> Arc<dyn HypervisorDriver> {
     Arc::new(proxmox::ProxmoxDriver::new(settings.name.clone(), proxmox::api::ProxmoxClient::new(&settings.proxmox)))
 }
 

@@ -7,7 +7,8 @@ use std::fmt::{self, Write};
 use std::net::IpAddr;
 use std::time::UNIX_EPOCH;
 
-use defib_base::{sanitize, wall_clock};
+use defib_formats::sanitize;
+use defib_system::wall_clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

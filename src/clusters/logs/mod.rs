@@ -106,8 +106,8 @@ impl LogDirectory {
     /// Creates a subdirectory. Does not recreate a deleted journal directory, because the daemon must detect the
     /// deletion.
     fn create_subdir(&self, subdir: &Path) -> io::Result<()> {
-        defib_base::private_files::parent_dir(&self.0).metadata()?;
-        defib_base::private_files::create_dir_all(subdir)
+        defib_system::private_files::parent_dir(&self.0).metadata()?;
+        defib_system::private_files::create_dir_all(subdir)
     }
 }
 

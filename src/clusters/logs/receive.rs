@@ -12,11 +12,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_base::clock::Clock;
-use defib_base::private_files;
-use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::LogReceiverConfig;
 use defib_engine::time::MonotonicTime;
+use defib_system::clock::Clock;
+use defib_system::private_files;
+use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};

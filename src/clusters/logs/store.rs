@@ -164,7 +164,7 @@ pub(super) fn append_to_file(log_dir: &LogDirectory, file: &Path, bytes: &[u8]) 
     let open = || OpenOptions::new().append(true).create(true).mode(0o600).open(file);
     let mut file = match ignore_not_found(open())? {
         Some(file) => file,
-        None => log_dir.create_subdir(defib_base::private_files::parent_dir(file)).and_then(|()| open())?,
+        None => log_dir.create_subdir(defib_system::private_files::parent_dir(file)).and_then(|()| open())?,
     };
     file.write_all(bytes)?;
     Ok(file.metadata()?.len())

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-use defib_base::clock::Clock;
-use defib_base::subsystem_health;
 use defib_config::LogReceiverConfig;
+use defib_system::clock::Clock;
+use defib_system::subsystem_health;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 

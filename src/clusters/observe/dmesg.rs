@@ -16,8 +16,8 @@ mod report;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use defib_base::sanitize::replace_backticks;
 use defib_engine::observation::{KernelLog, OomKill, OomReport, PodContainer};
+use defib_formats::sanitize::replace_backticks;
 
 use self::report::OomReportParser;
 use super::log_time::{age_at, parse_rfc3339_ms};

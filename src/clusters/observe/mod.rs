@@ -35,14 +35,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake_time::{self, AwakeInstant};
-use defib_base::clock::Clock;
-use defib_base::subsystem_health;
 use defib_config::ClusterConfig;
 use defib_engine::observation::{
     Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeScope, ProbeSpec,
     ProbeTarget, TimeoutStage, UnknownCause,
 };
+use defib_system::awake_time::AwakeInstant;
+use defib_system::clock::Clock;
+use defib_system::{awake_time, subsystem_health};
+use poll::certificates::NodeTlsPorts;
+use poll::credentials::ClusterCredentials;
 use tokio::sync::{Mutex, mpsc};
 
 use self::adaptive_timeout::{AdaptiveTimeout, ProbeDeadlines};
@@ -60,8 +62,6 @@ use crate::client::talos::TalosClient;
 use crate::clients::{ClusterClients, FleetClients};
 use crate::hypervisor::{self, VmHandle};
 use crate::snapshot::SnapshotDirectory;
-use poll::certificates::NodeTlsPorts;
-use poll::credentials::ClusterCredentials;
 
 /// Each probe enforces its own deadline. A probe that overruns it by this much is cancelled, so that a bug in defib
 /// cannot block it.

@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use defib_base::awake_time;
 use defib_engine::event::EngineEvent;
 use defib_engine::observation::{
     Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, is_sole_apiserver_running,
 };
 use defib_engine::schedule::ProbeSchedule;
+use defib_system::awake_time;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_base::clock::Clock;
 use defib_engine::observation::{
     APISERVER, CONTROLLER_MANAGER, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbePath,
     ProbeTarget, SCHEDULER,
 };
 use defib_engine::time::MonotonicTime;
+use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 

@@ -69,7 +69,7 @@ impl SnapshotDirectory {
     /// # Errors
     /// Any I/O error.
     pub fn prepare_next_path(&self, now: UnixMs) -> io::Result<PathBuf> {
-        defib_base::private_files::create_dir_all(&self.schedule.dir)?;
+        defib_system::private_files::create_dir_all(&self.schedule.dir)?;
         for partial in self.list_files()?.iter().filter(|file| !file.complete) {
             std::fs::remove_file(&partial.path)?;
         }

@@ -1,6 +1,6 @@
 //! Tests valid hypervisor entries and common mistakes.
 
-use defib_base::yaml::YamlErrors;
+use defib_formats::yaml::YamlErrors;
 
 use super::*;
 use crate::{Config, ParsedConfig};

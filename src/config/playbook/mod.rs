@@ -16,13 +16,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{self, SourcePosition, YamlError, YamlErrors};
 use defib_engine::action::ActionClass;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::playbook::Playbook;
-
-pub use read::verify_timeout_error;
-pub use read::{deprecation_warning, lint_playbook, override_setting, parse_playbook};
+use defib_formats::yaml;
+use defib_formats::yaml::{SourcePosition, YamlError, YamlErrors};
+pub use read::{deprecation_warning, lint_playbook, override_setting, parse_playbook, verify_timeout_error};
 pub use schema::playbook_schema;
 pub use set::superseded_by;
 

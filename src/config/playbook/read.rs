@@ -19,7 +19,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use defib_base::yaml::{self, SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader, YamlValue};
 use defib_engine::action::{self, Action, ActionClass, ActionSyntax};
 use defib_engine::check;
 use defib_engine::diagnosis::{self, DiagnosisRule};
@@ -29,6 +28,8 @@ use defib_engine::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verificat
 use defib_engine::proof::PlaybookProof;
 use defib_engine::threshold::ThresholdOverrides;
 use defib_engine::time::HumanDuration;
+use defib_formats::yaml;
+use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader, YamlValue};
 
 use super::{PlaybookSource, proofs};
 

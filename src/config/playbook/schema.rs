@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use defib_base::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use defib_engine::action::{ACTION_SPECS, ActionParameter, ActionSpec, ActionSyntax};
 use defib_engine::check::{REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis;
+use defib_formats::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use serde_json::{Value, json};
 
 use super::read::{DEFAULT_VETO, MAX_CLEARED_FINDINGS, MAX_REQUIREMENTS, MAX_STEPS, PLAYBOOK_KEYS, RENAMED_KEY};
@@ -171,7 +171,7 @@ fn single_key_schema(name: &str, description: &str, value_schema: &Value) -> Val
 mod tests {
     use std::path::Path;
 
-    use defib_base::yaml::{YamlNode, YamlReader, YamlValue as Yaml, parse};
+    use defib_formats::yaml::{YamlNode, YamlReader, YamlValue as Yaml, parse};
 
     use super::*;
     use crate::playbook::{BUILTIN_PLAYBOOKS, builtin_text};

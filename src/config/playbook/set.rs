@@ -5,8 +5,8 @@
 //! a custom playbook and a built-in one are unordered, the built-in one yields. Otherwise any new built-in playbook
 //! could stop a daemon. Playbooks that erase data are in no escalation, because only an operator may start them.
 
-use defib_base::yaml::{SourcePosition, YamlError, quote_value, unknown_value_message};
 use defib_engine::playbook::Playbook;
+use defib_formats::yaml::{SourcePosition, YamlError, quote_value, unknown_value_message};
 
 use super::read::NOTIFY;
 use super::{PlaybookSource, is_builtin};

@@ -66,12 +66,13 @@ fn facts_differ(previous: &ProbeData, current: &ProbeData) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::observation::{
         ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, ProbePath, ProbeTarget, UnknownCause,
     };
     use crate::time::MonotonicTime;
-    use std::time::Duration;
 
     fn outcome(at_ms: u64, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use defib_base::clock::BootTime;
 use defib_engine::action::{Action, VmOperation};
 use defib_engine::record::{IncidentState, RunOutcome};
+use defib_system::clock::BootTime;
 
 use super::{CommandBody, IncidentBody, OutcomeBody, RunBody};
 use crate::row::IntentOutcome;

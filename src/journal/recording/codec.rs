@@ -134,7 +134,8 @@ macro_rules! variants {
     )*};
 }
 
-pub(crate) use {fields, variants};
+pub(crate) use fields;
+pub(crate) use variants;
 
 impl RecordingCodec for bool {
     fn encode(&self) -> Value {

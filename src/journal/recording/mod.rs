@@ -28,21 +28,20 @@ mod tests;
 
 use std::path::PathBuf;
 
+use codec::{DecodeError, RecordingCodec, decode_field, fields};
 use defib_engine::event::EngineEvent;
 use defib_engine::limit::DisruptionLimits;
 use defib_engine::saved::SavedState;
 use defib_engine::settings::{ClusterSettings, OperatingMode};
 use defib_engine::time::ClockReading;
+pub use read::Recording;
+pub use recorder::{FlightRecorder, find_recording};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use thiserror::Error;
+pub use writer::RecordingWriter;
 
 use super::body::RecordBody;
-use codec::{DecodeError, RecordingCodec, decode_field, fields};
-
-pub use read::Recording;
-pub use recorder::{FlightRecorder, find_recording};
-pub use writer::RecordingWriter;
 
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT_VERSION: u64 = 1;

@@ -421,6 +421,6 @@ fn sanitize(text: &str) -> String {
 /// `prod-I-7-20260217T000530Z`.
 fn file_name(cluster: &str, incident: &str, now: ClockReading) -> String {
     let at: String =
-        defib_base::wall_clock::format_date_time(now.wall.0).chars().filter(|c| !"-:".contains(*c)).collect();
+        defib_system::wall_clock::format_date_time(now.wall.0).chars().filter(|c| !"-:".contains(*c)).collect();
     format!("{}-{}-{at}", sanitize(cluster), sanitize(incident))
 }

@@ -10,12 +10,12 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::{NodeName, ProbeKind};
 use defib_engine::record::{IncidentState, JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
 use defib_engine::time::{MonotonicTime, UnixMs};
+use defib_simulator::fault::{BASIC_FAULTS, Fault};
+use defib_simulator::vip::VipMode;
+use defib_simulator::world::{CLUSTER, SimulatedWorld};
+use defib_simulator::{ClusterModel, world};
 
 use super::*;
-use defib_model::ClusterModel;
-use defib_model::fault::{BASIC_FAULTS, Fault};
-use defib_model::vip::VipMode;
-use defib_model::world::{self, CLUSTER, SimulatedWorld};
 
 fn settings() -> FleetSettings {
     let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();

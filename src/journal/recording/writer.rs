@@ -9,7 +9,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use defib_base::private_files;
+use defib_system::private_files;
 
 use super::EXTENSION;
 

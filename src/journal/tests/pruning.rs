@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use defib_base::clock::BootTime;
 use defib_engine::ledger::LONGEST_WINDOW;
 use defib_engine::record::{JournalRecord, RecordedCommand};
 use defib_engine::regression::{Regression, RegressionKind};
+use defib_system::clock::BootTime;
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -73,7 +73,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn measure() -> Result<AllocationOutput, defib::yaml::YamlErrors> {
+fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
     let (mut world, mut fleet) = world::setup()?;
     let mut output = AllocationOutput::default();
     let mut last_outcomes = BTreeMap::new();

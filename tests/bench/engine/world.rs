@@ -12,8 +12,8 @@ use defib_engine::saved::SavedState;
 use defib_engine::schedule::ProbeSchedule;
 use defib_engine::settings::{ClusterSettings, OperatingMode};
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::ClusterModel;
-use defib_model::vip::VipMode;
+use defib_simulator::ClusterModel;
+use defib_simulator::vip::VipMode;
 
 /// The number from design §16.
 pub(crate) const CLUSTERS: usize = 500;
@@ -30,8 +30,9 @@ pub(crate) fn now(at: MonotonicTime) -> ClockReading {
 }
 
 /// Creates the environment and a fresh engine with the shipped playbooks.
-pub(crate) fn setup() -> Result<(BenchEnvironment, FleetEngine), defib::yaml::YamlErrors> {
-    let settings = settings(CLUSTERS, defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)?);
+pub(crate) fn setup() -> Result<(BenchEnvironment, FleetEngine), defib_formats::yaml::YamlErrors> {
+    let settings =
+        settings(CLUSTERS, defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)?);
     Ok((
         BenchEnvironment::new(&settings),
         FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0))),

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib::journal::JournalReader;
-use defib::journal::body::{ConditionChange, FindingBody, RecordBody};
+use defib_journal::JournalReader;
+use defib_journal::body::{ConditionChange, FindingBody, RecordBody};
 use defib_lab::Lab;
 use defib_lab::layout::{API_PORT, GATEWAY, LabLayout, LabNode, VIP};
 use nix::sys::signal::{Signal, kill};

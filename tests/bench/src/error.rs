@@ -21,7 +21,7 @@ pub(crate) enum BenchError {
     Process { program: String, problem: String },
     /// defib's journal could not be read.
     #[error(transparent)]
-    Journal(#[from] defib::journal::JournalError),
+    Journal(#[from] defib_journal::JournalError),
     /// A wait timed out.
     #[error("waited {} s for {label}", waited.as_secs())]
     Timeout { label: String, waited: Duration },

@@ -131,9 +131,9 @@ fn unexpected_response_ends_retries_and_receiver_stays_reported() {
     let _daemon = stage.start_daemon();
     let is_settled = || {
         let rows =
-            defib::journal::JournalReader::open(&stage.journal_dir()).unwrap().recent_records(9, None, &["delivered"]);
+            defib_journal::JournalReader::open(&stage.journal_dir()).unwrap().recent_records(9, None, &["delivered"]);
         let mut bodies = rows.unwrap().rows.into_iter().map(|row| row.body);
-        bodies.any(|body| matches!(body, defib::journal::RecordBody::Delivered(delivered) if !delivered.key.is_empty()))
+        bodies.any(|body| matches!(body, defib_journal::RecordBody::Delivered(delivered) if !delivered.key.is_empty()))
     };
     wait_until("the message is given up", is_settled);
     let sent = inbox.requests_to("/hook");

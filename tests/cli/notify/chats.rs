@@ -1,6 +1,6 @@
 //! Notifications to chat services, PagerDuty and external commands.
 
-use defib::journal::{NoticeAck, NoticeBody, NoticeEvent};
+use defib_journal::{NoticeAck, NoticeBody, NoticeEvent};
 use serde_json::{Value, json};
 
 use super::services::{FakeServices, RETRY_AFTER_S, SECRET, SERVICE_NAMES, respond};
@@ -9,11 +9,11 @@ use crate::read_file;
 
 /// Sends a notification to every configured receiver.
 fn notify_all(stage: &CliEnv, notice: &NoticeBody) {
-    let config = defib::config::load_config_without_clusters(&stage.path("defib.yaml")).unwrap();
+    let config = defib_config::load_config_without_clusters(&stage.path("defib.yaml")).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for receiver in &config.receivers {
         runtime
-            .block_on(defib::notify::send_notification(receiver, notice, now()))
+            .block_on(defib_presentation::notify::send_notification(receiver, notice, now()))
             .unwrap_or_else(|error| panic!("{}: {error:?}", receiver.name));
     }
 }

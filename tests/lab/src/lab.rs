@@ -21,7 +21,6 @@ use crate::machined::{self, CallRecord};
 use crate::node::image::{self, ImageBuildError};
 use crate::node::{self, NodeFileError};
 use crate::pki::{self, LabPkiError};
-use crate::power;
 use crate::proxmox::{self, InventoryError, ProxmoxInventory};
 use crate::ready::{self, LabReadyError};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
@@ -30,7 +29,7 @@ use crate::system::network::{self, LabNetworkError};
 use crate::system::process::{ProcessError, find_in_path, is_executable, spawn_detached};
 use crate::talos::TalosLabError;
 use crate::teardown::{self, HostSnapshot, TeardownError};
-use crate::workers;
+use crate::{power, workers};
 
 /// Where distributions put the CNI plugins.
 const CNI_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];

@@ -46,5 +46,6 @@ pub use lab::{Lab, LabClaim, LabError, LabMetadata, LabUpOptions, find_lab_binar
 pub use layout::{LabComponent, LabLayout, LabNamespace, LabNode};
 pub use machined::{CallRecord, MachinedError, run as run_machined};
 pub use relay::{PortRelayError, relay};
+pub use talos::enter::enter as become_talos_node;
+pub use talos::images::serve as serve_images;
 pub use talos::{EnterError, ImageRegistryError, TalosLabError};
-pub use talos::{enter::enter as become_talos_node, images::serve as serve_images};

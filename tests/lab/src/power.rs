@@ -9,12 +9,11 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use crate::join;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
 use crate::system::network;
 use crate::system::process::{ProcessError, spawn_detached};
-use crate::teardown;
+use crate::{join, teardown};
 
 impl Lab {
     /// Reboots a node. Returns when it boots, before it serves.

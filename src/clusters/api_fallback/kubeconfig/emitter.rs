@@ -3,8 +3,8 @@
 
 use std::fmt::Write;
 
-use defib_base::kubeconfig::parse_bool;
-use defib_base::yaml::{YamlNode, YamlValue};
+use defib_formats::kubeconfig::parse_bool;
+use defib_formats::yaml::{YamlNode, YamlValue};
 
 /// The kubeconfig keys with boolean values, which client-go rejects in quotes.
 const BOOLEAN_KEYS: [&str; 3] = ["insecure-skip-tls-verify", "disable-compression", "provideClusterInfo"];
@@ -116,7 +116,7 @@ fn quote_if_needed(text: &str) -> String {
 mod tests {
     use std::path::Path;
 
-    use defib_base::yaml::{YamlReader, parse};
+    use defib_formats::yaml::{YamlReader, parse};
     use proptest::prelude::*;
 
     use super::*;

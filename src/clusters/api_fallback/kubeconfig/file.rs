@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use defib_base::private_files;
+use defib_system::private_files;
 
 use super::{FallbackKubeconfigError, MAX_BYTES};
 
@@ -44,7 +44,7 @@ pub(super) fn check_writable(file: &Path) -> Option<FallbackKubeconfigError> {
 
 /// Returns the current contents, or `None` if there is no file.
 fn read_existing(file: &Path) -> Result<Option<Vec<u8>>, FallbackKubeconfigError> {
-    match defib_base::file::read_limited(file, 2 * MAX_BYTES) {
+    match defib_system::file::read_limited(file, 2 * MAX_BYTES) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(source) => Err(FallbackKubeconfigError::Read { file: file.to_owned(), source }),

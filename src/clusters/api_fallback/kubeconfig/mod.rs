@@ -17,15 +17,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use defib_base::kubeconfig::MAX_BYTES;
-use defib_base::sanitize::format_error_chain;
-use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::{ClusterConfig, FallbackKubeconfig, KubernetesCredential};
 use defib_engine::observation::NodeName;
 use defib_engine::route::ApiRoute;
-use tokio::sync::watch;
-
+use defib_formats::kubeconfig::MAX_BYTES;
+use defib_formats::sanitize::format_error_chain;
+use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use source::SourceContext;
+use tokio::sync::watch;
 
 /// How often the file is checked without a new route: somebody may have removed it, or changed its source.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

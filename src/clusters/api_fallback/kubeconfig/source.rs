@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_base::kubeconfig::resolve_context;
-use defib_base::pem;
-use defib_base::yaml::{self, YamlError, YamlErrors, YamlNode, YamlReader};
 use defib_config::KubernetesCredential;
 use defib_engine::observation::NodeName;
+use defib_formats::kubeconfig::resolve_context;
+use defib_formats::yaml::{YamlError, YamlErrors, YamlNode, YamlReader};
+use defib_formats::{pem, yaml};
 
 use super::emitter::{self, EmittedMap, EmittedValue};
 use super::{FallbackKubeconfigError, MAX_BYTES};

@@ -8,8 +8,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use tokio::sync::watch;
 
 use crate::client::ProbeError;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
+use defib_system::awake_time::AwakeInstant;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
 use tonic::{Code, Status};
 

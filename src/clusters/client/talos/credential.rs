@@ -7,7 +7,8 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_base::yaml::{self, YamlNode, YamlReader, YamlValue};
+use defib_formats::yaml;
+use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
 
 use crate::client::credential::{ContextCredential, CredentialError};
 use crate::client::tls::PemCredentialLoader;

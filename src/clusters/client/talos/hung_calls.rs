@@ -15,8 +15,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use defib_base::awake_time::timeout;
 use defib_engine::observation::FilesystemUsage;
+use defib_system::awake_time::timeout;
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status};
 

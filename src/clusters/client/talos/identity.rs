@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 
 use super::state::{
     HostnameStatus, LocalMember, NodeAddresses, ResourceReadError, SYSTEM_INFO_ID, SystemInformation, decode_response,

@@ -10,8 +10,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_base::awake_time::{TimeoutError, timeout};
 use defib_engine::observation::{CpuTimes, DiskStats, TalosMachine};
+use defib_system::awake_time::{TimeoutError, timeout};
 use tonic::Status;
 
 use super::transport::TalosTransport;

@@ -29,14 +29,19 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake_time;
 use defib_engine::action::{MIN_RESTART_TIMEOUT, RebootMode};
 use defib_engine::observation::{
     EtcdMember, EtcdMembers, EtcdStatus, PodContainer, ProbeFailure, TalosService, TalosServices, TimeoutStage,
 };
 use defib_engine::time::UnixMs;
+use defib_system::awake_time;
+use hung_calls::HungCallGuard;
+use state::{ResourceReadError, VolumeStatus};
 use tokio::time::Instant;
 use tonic::{Code, Status};
+use transport::{ProxyTarget, TalosTransport};
+use ttl_cache::TtlCache;
+use wire::machine_service_client::MachineServiceClient;
 
 pub(super) use self::credential::load_credential;
 pub use self::credential::{TalosconfigSummary, read_summary};
@@ -45,11 +50,6 @@ use super::channel::{CachedConnection, classify_code};
 pub use super::credential::{ConfigFileCredential, CredentialError};
 use super::credential_cache::CredentialCache;
 use super::{ProbeError, etcd, sanitize_detail};
-use hung_calls::HungCallGuard;
-use state::{ResourceReadError, VolumeStatus};
-use transport::{ProxyTarget, TalosTransport};
-use ttl_cache::TtlCache;
-use wire::machine_service_client::MachineServiceClient;
 
 /// Maximum number of services or containers kept per machine.
 const ITEMS_MAX: usize = 1_024;

@@ -5,7 +5,7 @@
 //! certificate first. Like Go, it reads the key type from the key itself, because PEM labels differ between tools. A
 //! certificate needs no extensions: openssl adds none by default.
 
-use defib_base::pem::PemBlock;
+use defib_formats::pem::PemBlock;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;

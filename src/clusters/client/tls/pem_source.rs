@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
-use defib_base::file::{self, FileStamp};
-use defib_base::pem::{self, PemBlock, PemError};
+use defib_formats::pem;
+use defib_formats::pem::{PemBlock, PemError};
+use defib_system::file;
+use defib_system::file::FileStamp;
 use rustls::pki_types::CertificateDer;
 
 use super::{PEM_BYTES_MAX, TlsCredentialError};

@@ -3,8 +3,8 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::HostTask;
+use defib_system::awake_time::AwakeInstant;
 
 use super::ProxmoxDriver;
 

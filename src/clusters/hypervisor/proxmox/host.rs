@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{
     DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeFailure, StartedHostTask, UnknownCause, VmPermissions,
 };
+use defib_system::awake_time::AwakeInstant;
 
 use super::api::{self, ProxmoxGuestKind, ProxmoxHostStatus, TokenPermissions, VmRef};
 use super::round::ProxmoxRound;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use tokio::task::JoinSet;
 
 use super::api::{ProxmoxGuest, ProxmoxGuestKind, ProxmoxVmConfig, VmRef, WATCH_ROLE};

@@ -26,10 +26,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
-use defib_config as config;
 use defib_engine::observation::{HypervisorHost, UnknownCause, VirtualMachine, WorkerVm};
 use defib_engine::record::StepOutcome;
+use defib_system::awake_time::AwakeInstant;
 use tokio::sync::Mutex as AsyncMutex;
 
 use self::api::ProxmoxClient;
@@ -105,7 +104,7 @@ impl HypervisorDriver for ProxmoxDriver {
 
     fn missing_privileges<'a>(
         &'a self,
-        settings: &'a config::HypervisorConfig,
+        settings: &'a defib_config::HypervisorConfig,
         vm_ids: &'a [u64],
     ) -> DriverFuture<'a, Vec<String>> {
         Box::pin(privileges::find_missing(&self.client, settings, vm_ids))

@@ -5,9 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use defib_base::awake_time;
 use defib_engine::action::{PRIORITY_CPU_UNITS, VmLocation, VmOperation};
 use defib_engine::record::StepOutcome;
+use defib_system::awake_time;
 
 use super::api::{ProxmoxClient, ProxmoxVmStatus, VmCommand, VmCommandError, VmCommandStatus, VmRef};
 use crate::client::ProbeError;

@@ -8,8 +8,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::Path;
 
-use defib_base::file;
 use defib_engine::observation::DefibLocation;
+use defib_system::file;
 
 use super::api::{ProxmoxGuest, ProxmoxGuestKind, ProxmoxVmConfig};
 use super::identity::VmIdentities;

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
-use defib_config as config;
 use defib_engine::observation::UnknownCause;
+use defib_system::awake_time::AwakeInstant;
 
 use super::api::{ACT_ROLE, ProxmoxClient, WATCH_ROLE};
 use crate::client::ProbeError;
@@ -16,13 +15,13 @@ const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(10);
 /// instead.
 pub(super) async fn find_missing(
     client: &ProxmoxClient,
-    settings: &config::HypervisorConfig,
+    settings: &defib_config::HypervisorConfig,
     vm_ids: &[u64],
 ) -> Vec<String> {
     let Ok((watch, act)) = client.permissions(AwakeInstant::now() + PERMISSIONS_TIMEOUT).await else {
         return Vec::new();
     };
-    let config::HypervisorConfig { name, proxmox } = settings;
+    let defib_config::HypervisorConfig { name, proxmox } = settings;
     let describe = |token: &str, missing: Vec<&str>, path: &str| {
         let missing = missing.join(" and ");
         if missing.is_empty() {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 
 use super::ProxmoxDriver;
 use super::api::{ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources};

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::observation::{DefibLocation, HostTask, HypervisorHost, VmPermissions, VmState, VmStopInitiator};
+use defib_engine::observation::{
+    DefibLocation, HostTask, HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VmPermissions, VmState,
+    VmStopInitiator,
+};
 use serde_json::{Value, json};
 
 use super::api::tests::{ProxmoxStub, error_response, ok_response, sample};
@@ -12,7 +15,6 @@ use super::round::ProxmoxRound;
 use super::stop_cause::stopped_by;
 use super::*;
 use crate::hypervisor::poll;
-use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -1,7 +1,7 @@
 //! Probes a node's virtual machine through Proxmox.
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
+use defib_system::awake_time::AwakeInstant;
 
 use super::api::{self, ProxmoxTask, ProxmoxVmConfig, ProxmoxVmStatus, Upid, VmRef};
 use super::identity::VmIdentities;

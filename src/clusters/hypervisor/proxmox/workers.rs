@@ -1,7 +1,7 @@
 //! Finds the virtual machine of a worker. Its host and state come from the round that is fetched anyway.
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::WorkerVm;
+use defib_system::awake_time::AwakeInstant;
 
 use super::ProxmoxDriver;
 use super::api::{self, VmRef};

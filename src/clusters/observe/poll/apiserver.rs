@@ -12,8 +12,8 @@
 //! No request queues behind the late response, and an unhealthy server gets one extra handshake per probe. A failure of
 //! that connection shows what failed: the machine, the process, or its response.
 
-use defib_base::awake_time::{AwakeInstant, sleep, sleep_until};
 use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage};
+use defib_system::awake_time::{AwakeInstant, sleep, sleep_until};
 
 use crate::client::kubernetes::{ApiServerClient, ApiServerConnection, ApiServerResponse, PresentedCertificate};
 use crate::client::{ProbeError, sanitize_detail};

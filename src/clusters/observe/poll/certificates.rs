@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, ServerCertificate, TlsServer};
+use defib_system::awake_time::AwakeInstant;
 
 use crate::client::{ProbeError, certificate, handshake, sanitize_detail};
 

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
 use defib_config::NodePorts;
 use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
+use defib_system::awake_time::AwakeInstant;
 
 use crate::client::certificate::to_unix_ms;
 use crate::client::credential_cache::{CredentialCache, CredentialStatus};

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
-use defib_base::promtext::PrometheusSample;
 use defib_engine::observation::{EtcdMetrics, HistogramSample, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
+use defib_formats::promtext::PrometheusSample;
+use defib_system::awake_time::AwakeInstant;
 
 use crate::client::exposition::MetricsClient;
 
@@ -140,7 +140,7 @@ fn add_to_histogram(histogram: &mut HistogramSample, suffix: &str, sample: &Prom
 
 #[cfg(test)]
 mod tests {
-    use defib_base::promtext::MetricsScanner;
+    use defib_formats::promtext::MetricsScanner;
 
     use super::*;
 

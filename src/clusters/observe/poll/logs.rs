@@ -9,11 +9,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use defib_base::awake_time;
-use defib_base::clock::Clock;
 use defib_config::ClusterConfig;
 use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ShippedLogs, UnknownCause};
 use defib_engine::time::UnixMs;
+use defib_system::awake_time;
+use defib_system::clock::Clock;
 use tokio::sync::Mutex;
 
 use crate::logs::{LogDirectory, LogLine, LogReader, LogStream, NodeLog};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
+use defib_system::awake_time::AwakeInstant;
 
 use crate::client::ProbeError;
 use crate::client::failure::dial;

@@ -6,8 +6,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownCause};
+use defib_system::awake_time::AwakeInstant;
 
 use crate::client::failure::dial;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake_time;
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, SnapshotStatus, UnknownCause};
+use defib_system::awake_time;
 
 use crate::snapshot::SnapshotDirectory;
 

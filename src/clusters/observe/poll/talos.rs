@@ -7,12 +7,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{
     APISERVER, ContainerExit, KernelLog, KubeletLog, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
     UnknownCause, is_sole_apiserver_running,
 };
 use defib_engine::time::UnixMs;
+use defib_system::awake_time::AwakeInstant;
 
 use crate::client::ProbeError;
 use crate::client::talos::TalosClient;

@@ -4,8 +4,8 @@
 //! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile, so while the response is pending, the VIP is
 //! checked for accepting connections at its normal probe interval.
 
-use defib_base::awake_time::{AwakeInstant, sleep};
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
+use defib_system::awake_time::{AwakeInstant, sleep};
 
 use crate::client::ProbeError;
 use crate::client::endpoint::ControlPlaneEndpoint;

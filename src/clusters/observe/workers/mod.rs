@@ -13,10 +13,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use defib_base::awake_time;
 use defib_engine::observation::{
     Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause, WorkerMachine, WorkerVm,
 };
+use defib_system::awake_time;
 
 use self::registry::{WorkerEntry, WorkerRegistry};
 use self::talos_query::CallBudget;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use defib_base::awake_time;
 use defib_engine::observation::WorkerMachine;
+use defib_system::awake_time;
 
 use crate::client::talos::TalosClient;
 use crate::observe::dmesg::OomKillCollector;

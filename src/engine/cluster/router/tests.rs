@@ -1,13 +1,13 @@
 //! Tests the route over time: its order, its stability, and the effect of unknown states.
 
-use crate::ledger::ActionLedger;
-use crate::time::{ClockReading, UnixMs};
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::ledger::ActionLedger;
 use crate::observation::{ApiserverStatus, ProbeFailure, ProbePath, VipStatus};
 use crate::settings::ClusterSettings;
 use crate::store::ObservationStore;
+use crate::time::{ClockReading, UnixMs};
 use crate::view::FleetContext;
 
 const CP1: &str = "cp1";

@@ -6,10 +6,9 @@
 //! `talos-certificate-expiring`.
 
 use crate::debounce::DebounceTiming;
+use crate::diagnosis::observer::credential_expiring::describe_expiry;
 use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::{
-    Component, DiagnosisRule, FailureMode, observer::credential_expiring::describe_expiry, servers,
-};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, ServerCertificate, TlsServer, renewal_margin};
 use crate::threshold::{Threshold, ThresholdUnit};

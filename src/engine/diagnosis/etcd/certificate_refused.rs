@@ -5,9 +5,8 @@
 
 use crate::apiserver_failures::ApiserverFailure;
 use crate::debounce::DebounceTiming;
-use crate::diagnosis::servers;
 use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, TlsFault};
 use crate::reason::UnknownReason;

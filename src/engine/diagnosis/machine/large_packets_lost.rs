@@ -9,8 +9,7 @@ use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
-use crate::view::ClusterView;
-use crate::view::ProbeLookup;
+use crate::view::{ClusterView, ProbeLookup};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "large-packets-lost",

@@ -4,9 +4,8 @@
 //! relative to its lifetime. No restart is advised: the cluster loses nothing, and a reboot would hide the reason.
 
 use crate::debounce::DebounceTiming;
-use crate::diagnosis::{
-    Component, DiagnosisRule, FailureMode, RuleTag, observer::credential_expiring::describe_expiry, servers,
-};
+use crate::diagnosis::observer::credential_expiring::describe_expiry;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ServerCertificate, TlsServer};
 use crate::view::ClusterView;

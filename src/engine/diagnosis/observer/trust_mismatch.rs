@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 
 use crate::debounce::DebounceTiming;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers, servers::NodeServer};
+use crate::diagnosis::servers::NodeServer;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, TlsFault};
 use crate::reason::reason;

@@ -2,10 +2,9 @@
 //! holds the VIP, so it is not lost.
 
 use crate::debounce::DebounceTiming;
+use crate::diagnosis::apiserver::refuses::assess_readyz;
 use crate::diagnosis::without_talos::USE_NODE_ADDRESS;
-use crate::diagnosis::{
-    Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, apiserver::refuses::assess_readyz,
-};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::view::ClusterView;

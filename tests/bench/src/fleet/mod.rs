@@ -15,14 +15,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use defib::journal::JournalReader;
-use defib::journal::body::{ConditionChange, FindingBody, RecordBody};
+use defib_journal::JournalReader;
+use defib_journal::body::{ConditionChange, FindingBody, RecordBody};
+use mock_fleet::{ClusterShape, MockFleet};
 
 use crate::daemon::{DaemonProcess, defib_binary};
 use crate::error::{BenchError, poll_until};
 use crate::measurement::{Measurement, MeasurementGoal};
 use crate::{http, proc};
-use mock_fleet::{ClusterShape, MockFleet};
 
 /// The daemon's listen address.
 const LISTEN_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 9872);
@@ -142,7 +142,7 @@ fn count_raised_findings(journal: &Path) -> Result<BTreeMap<String, usize>, Benc
     let mut raised = BTreeMap::new();
     for row in JournalReader::open(journal)?.recent_records(MAX_ROWS, None, &["finding"])?.rows {
         if let RecordBody::Finding(FindingBody { finding, change: ConditionChange::Raised, .. }) = row.body
-            && defib::api::HealthLevel::from_rule(&finding).is_some()
+            && defib_presentation::api::HealthLevel::from_rule(&finding).is_some()
         {
             *raised.entry(finding).or_default() += 1;
         }
@@ -154,9 +154,9 @@ fn count_raised_findings(journal: &Path) -> Result<BTreeMap<String, usize>, Benc
 mod tests {
     use std::sync::Arc;
 
-    use defib::clock::Clock;
-    use defib::observe::ClusterObserver;
+    use defib_clusters::observe::ClusterObserver;
     use defib_engine::observation::ProbeOutcome;
+    use defib_system::clock::Clock;
 
     use super::*;
 
@@ -168,7 +168,7 @@ mod tests {
         let config = dir.0.join("defib.yaml");
         std::fs::write(&config, mock.config(LISTEN_ADDRESS.into())).expect("a file");
         let read = defib::compose::load_config(&config, |playbook_dir| {
-            defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, playbook_dir)
+            defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, playbook_dir)
         });
         let (config, _) = read.expect("a configuration");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");

@@ -18,12 +18,11 @@ use super::probe::ReadyzProbes;
 use super::timeline::{DrillTimeline, TimelineSource};
 use super::verdict::MutatingCall;
 use crate::fault::{FaultError, LabFault};
-use crate::files;
 use crate::https::{LabHttpsClient, LabHttpsError};
 use crate::layout::{API_FALLBACK_ADDRESS, API_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP};
 use crate::proxmox::{HypervisorFault, InventoryFile};
 use crate::system::namespace;
-use crate::{Lab, LabError, LabUpOptions};
+use crate::{Lab, LabError, LabUpOptions, files};
 
 /// The VIP's name among the probes' targets; the others have their node's.
 pub(super) const VIP_TARGET: &str = "vip";

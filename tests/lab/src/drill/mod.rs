@@ -32,21 +32,21 @@ use std::sync::Arc;
 
 pub use artifacts::ArtifactError;
 pub use clock::WaitTimeoutError;
+use context::DrillContext;
 pub use defib::DefibProcessError;
 pub use incident_b::{MemoryVerdict, run_collector};
 pub use journal::DrillJournalError;
 pub use lost_caller::{CallerLoss, LostCallerOptions, LostCallerReport, LostCallerRound, run_lost_caller};
 pub use probe::LabProbeError;
 pub use repeat::{DrillRunResult, DrillSeries, DrillSeriesOptions, run_series};
+pub use summary::DrillSummaryError;
+pub use timeline::TimelineOutput;
+use timeline::{DrillTimeline, TimelineSource};
 pub use verdict::{BlockerSummary, DrillVerdict, FallbackVerdict, PerformedAction};
 
 use crate::https::LabHttpsError;
 use crate::proxmox::InventoryError;
 use crate::{Lab, LabError};
-use context::DrillContext;
-pub use summary::DrillSummaryError;
-pub use timeline::TimelineOutput;
-use timeline::{DrillTimeline, TimelineSource};
 
 /// The names of all drills.
 pub const DRILLS: [&str; 5] = [BACK_OFF, vip_lost::NAME, HOST_STARVED, INCIDENT_A, INCIDENT_B];

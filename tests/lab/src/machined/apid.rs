@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use hyper::http::{self, Uri, uri::PathAndQuery};
+use hyper::http::uri::PathAndQuery;
+use hyper::http::{self, Uri};
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use prost::bytes::{Buf, BufMut};

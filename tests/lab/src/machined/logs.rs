@@ -60,8 +60,9 @@ fn start_of_last_lines(text: &[u8], lines: usize) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::Cursor;
+
+    use super::*;
 
     fn tail_text(text: &str, lines: Option<usize>) -> String {
         let tail = read_tail(&mut Cursor::new(text), text.len() as u64, lines).unwrap();

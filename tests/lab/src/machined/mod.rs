@@ -26,10 +26,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+pub use calls::CallRecord;
+pub(crate) use calls::read_call_log as read_calls;
+use health::ServiceHealthCheck;
+use machine_stats::NodeStatsReader;
+use resources::CosiResourceStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
+use server::MachinedServer;
+use services::NodeServices;
+use supervise::{ServiceDefinition, ServiceRunner, SupervisedService};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OnceCell, mpsc};
@@ -37,25 +45,14 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
-
-pub use calls::CallRecord;
-pub(crate) use calls::read_call_log as read_calls;
-
-use crate::https::LabHttpsError;
-use crate::join;
-use crate::layout::{LabComponent, LabLayout, LabNode, TALOS_PORT};
-use crate::node;
-use crate::pki;
-use crate::system::cgroup::{CgroupError, CgroupHierarchies};
-use health::ServiceHealthCheck;
-use machine_stats::NodeStatsReader;
-use resources::CosiResourceStore;
-use server::MachinedServer;
-use services::NodeServices;
-use supervise::{ServiceDefinition, ServiceRunner, SupervisedService};
 use wire::machine_service_server::MachineServiceServer;
 use wire::state::state_server::StateServer;
 use wire::time::time_service_server::TimeServiceServer;
+
+use crate::https::LabHttpsError;
+use crate::layout::{LabComponent, LabLayout, LabNode, TALOS_PORT};
+use crate::system::cgroup::{CgroupError, CgroupHierarchies};
+use crate::{join, node, pki};
 
 /// The messages of the protocols, compiled from their .proto files.
 #[expect(unreachable_pub, clippy::allow_attributes, clippy::allow_attributes_without_reason, reason = "generated")]

@@ -40,7 +40,9 @@ use serde::Serialize;
 use tokio_rustls::TlsAcceptor;
 
 pub use self::access::{AccessControl, AclEntry, ProxmoxApiToken, TOKENS};
+use self::backend::ProxmoxBackend;
 pub use self::certificate::ProxmoxCertificateError;
+use self::certificate::{HostTlsIdentity, ProxmoxCa};
 pub use self::fault::{HypervisorFault, VM_LOCKS};
 pub use self::inventory::{
     GuestKind, HaResource, HostReachability, InventoryError, InventoryFile, ProxmoxGuest, ProxmoxHostState,
@@ -49,9 +51,6 @@ pub use self::inventory::{
 pub use self::neighbour::{GuestWorkload, run as run_neighbour};
 pub(crate) use self::real::{change, start_proxmox};
 pub use self::release::ProxmoxRelease;
-
-use self::backend::ProxmoxBackend;
-use self::certificate::{HostTlsIdentity, ProxmoxCa};
 use self::simulation::UsageSimulation;
 use self::statistics::StatisticsCache;
 use self::task::TaskHistory;

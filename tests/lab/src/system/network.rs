@@ -4,10 +4,9 @@
 
 use std::net::Ipv4Addr;
 
-use crate::layout::{BRIDGE_DEVICE, LabLayout, LabNamespace, NETWORK_DEVICE};
-
 use super::namespace::{self, NamespaceError};
 use super::process::{ProcessError, run};
+use crate::layout::{BRIDGE_DEVICE, LabLayout, LabNamespace, NETWORK_DEVICE};
 
 /// Why a network operation failed.
 #[derive(Debug, thiserror::Error)]

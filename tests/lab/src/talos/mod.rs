@@ -19,6 +19,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+pub use enter::EnterError;
+pub use images::ImageRegistryError;
+
 use crate::binaries::ProvidedBinary;
 use crate::exec::ExecTarget;
 use crate::lab::{Lab, LabError};
@@ -27,9 +30,6 @@ use crate::node::NodeFileError;
 use crate::system::cgroup::CgroupError;
 use crate::system::namespace::{self, NamespaceError};
 use crate::system::process::{ProcessError, run, spawn_detached};
-
-pub use enter::EnterError;
-pub use images::ImageRegistryError;
 
 /// Timeout for Talos to respond and accept the etcd bootstrap.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);

@@ -15,12 +15,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use tokio::time::Instant;
-
-use crate::https::{LabHttpsClient, LabHttpsError};
 use address::VirtualAddress;
 use api::{LeaseApi, LeaseWrite};
 use lease::{LeaseCandidate, LeaseTiming};
+use tokio::time::Instant;
+
+use crate::https::{LabHttpsClient, LabHttpsError};
 
 /// The options of one agent.
 #[derive(Clone, Debug)]

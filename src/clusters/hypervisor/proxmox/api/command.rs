@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use defib_base::awake_time;
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::awake_time;
 use hyper::Method;
 use tokio::time::Instant;
 

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use defib_base::secret::{self, SecretError, SecretKind};
 use defib_config::{ProxmoxTokenConfig, ProxmoxTrust, is_uuid};
+use defib_system::secret;
+use defib_system::secret::{SecretError, SecretKind};
 use hyper::header::HeaderValue;
 use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
@@ -92,7 +93,7 @@ fn format_fingerprint(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use defib_base::sanitize::format_error_chain;
+    use defib_formats::sanitize::format_error_chain;
 
     use super::*;
     use crate::client::testing::write_file;

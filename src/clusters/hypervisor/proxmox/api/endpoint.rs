@@ -6,8 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_config as config;
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
@@ -36,7 +35,7 @@ struct UnresolvedNameError(String);
 /// One host's API endpoint.
 #[derive(Debug)]
 pub(super) struct ProxmoxApiEndpoint {
-    settings: config::ProxmoxEndpoint,
+    settings: defib_config::ProxmoxEndpoint,
     state: Mutex<ProxmoxEndpointState>,
 }
 
@@ -53,7 +52,7 @@ struct ProxmoxEndpointState {
 
 impl ProxmoxApiEndpoint {
     /// Creates the endpoint without resolving or connecting.
-    pub(super) fn new(settings: config::ProxmoxEndpoint) -> ProxmoxApiEndpoint {
+    pub(super) fn new(settings: defib_config::ProxmoxEndpoint) -> ProxmoxApiEndpoint {
         let mut state = ProxmoxEndpointState::default();
         if let Ok(address) = settings.host.parse::<IpAddr>() {
             state.addresses.push(SocketAddr::new(address, settings.port));

@@ -20,9 +20,11 @@ pub(crate) mod tests;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use defib_base::awake_time::AwakeInstant;
-use defib_config as config;
+use credential::ProxmoxCredential;
 use defib_engine::observation::{ProbeFailure, UnknownCause};
+use defib_system::awake_time::AwakeInstant;
+use endpoint::ProxmoxApiEndpoint;
+use response::ProxmoxResponse;
 use serde::de::DeserializeOwned;
 
 pub use self::command::{VmCommand, VmCommandError, VmCommandStatus};
@@ -34,9 +36,6 @@ pub use self::wire::{
 };
 use crate::client::ProbeError;
 use crate::client::credential_cache::{ClientAuth, CredentialCache};
-use credential::ProxmoxCredential;
-use endpoint::ProxmoxApiEndpoint;
-use response::ProxmoxResponse;
 
 /// At most this many ZFS pools of a host are checked.
 const POOLS_MAX: usize = 4;
@@ -74,8 +73,8 @@ impl VmRef<'_> {
 
 impl ProxmoxClient {
     /// Creates the client without opening files or connections.
-    pub fn new(config: &config::ProxmoxConfig) -> ProxmoxClient {
-        let cached_credential = |token: &config::ProxmoxTokenConfig| {
+    pub fn new(config: &defib_config::ProxmoxConfig) -> ProxmoxClient {
+        let cached_credential = |token: &defib_config::ProxmoxTokenConfig| {
             CredentialCache::new(ProxmoxCredential { token: token.clone(), trust: config.trust.clone() })
         };
         ProxmoxClient {

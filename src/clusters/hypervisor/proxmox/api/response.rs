@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::ext::ReasonPhrase;

@@ -16,14 +16,12 @@ pub use cluster::{
 };
 pub(super) use disks::{ReplicatingGuests, ZfsPoolNames, ZfsPoolStatus};
 pub use host::ProxmoxHostStatus;
+use lenient::LenientString;
 pub use permissions::{ACT_ROLE, ProxmoxPermissions, ProxmoxRole, WATCH_ROLE};
+use serde::Deserialize;
 pub(super) use task::ProxmoxTaskList;
 pub use task::{ParseUpidError, ProxmoxTask, Upid};
 pub use vm::{ProxmoxVmConfig, ProxmoxVmStatus};
-
-use serde::Deserialize;
-
-use lenient::LenientString;
 
 /// Proxmox's name for the unknown state of a guest.
 const UNKNOWN_STATE: &str = "unknown";

@@ -15,11 +15,10 @@ mod oom_kills;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use self::evaluation::MemoryVerdict;
-pub use self::monitoring_stack::run_collector;
-
 use self::advice::MemoryAdvice;
+pub use self::evaluation::MemoryVerdict;
 use self::evaluation::{MemoryEvidence, ReadyChange};
+pub use self::monitoring_stack::run_collector;
 use self::monitoring_stack::{LogCollectors, MonitoringOperator};
 use self::oom_kills::OomKillLog;
 use super::DrillError;

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use defib_base::sanitize::replace_backticks;
+use defib_formats::sanitize::replace_backticks;
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 /// Maximum length of a list: enough for 10,000 guests with their hosts, storages and networks.

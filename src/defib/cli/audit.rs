@@ -1,0 +1,151 @@
+//! `defib audit`: lists hardening advice, each item with the exact change to make.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use defib_clusters::logs::LogDirectory;
+use defib_config::{Config, NodeConfig};
+use defib_engine::diagnosis;
+use defib_engine::observation::ProbeRequirement;
+use defib_engine::playbook::Playbook;
+use defib_presentation::api::{AdviceJson, CheckReport, HealthLevel, OpenFindingJson, add_log_shipping_advice};
+use defib_presentation::report::{COLUMNS, finding_title, with_invocation, wrap};
+
+use super::{CliExit, OutputFormat, build_runtime, check, print_json, print_styled, reject_rehearsal, self_invocation};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib audit\n  \
+    defib audit --output json | jq '.[0].advice[].next'\n\n\
+    Exit codes: 0 the clusters were looked at, 2 misuse, 4 unknown")]
+pub(super) struct AuditArgs {
+    /// Only this cluster
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    let reports = reject_rehearsal(&config).and_then(|()| {
+        let multi_cluster = check::select_cluster(args.cluster.as_deref(), &mut config)?;
+        Ok(build_runtime()?.block_on(check::check_once(&config, multi_cluster, playbooks)))
+    });
+    let mut reports = match reports {
+        Ok(reports) => reports,
+        Err(exit) => return exit,
+    };
+    reports.iter_mut().for_each(|report| add_log_shipping_patch(report, &config));
+    let unknown = reports.iter().any(|report| report.state.headline.state == HealthLevel::Unknown);
+    let exit = if unknown { CliExit::Unknown } else { CliExit::Success };
+    if args.output == OutputFormat::Json {
+        return print_json(&reports).max(exit);
+    }
+    let command_prefix = self_invocation(&config);
+    for (index, report) in reports.iter().enumerate() {
+        if index > 0 {
+            print_styled("");
+        }
+        render_audit(report, &command_prefix).iter().for_each(|line| print_styled(line));
+    }
+    if config.clusters.iter().all(|cluster| cluster.hypervisor.is_none()) {
+        print_styled("");
+        let text = "If the nodes are VMs on Proxmox: with `hypervisor` in defib.yaml, defib also checks their hosts.";
+        wrap(text, 0, COLUMNS).iter().for_each(|line| print_styled(line));
+    }
+    if config.logs.is_none() && config.clusters.iter().any(|cluster| cluster.talos.is_some()) {
+        print_styled("");
+        let text = "With `logs: { listen: ADDRESS:6050 }` in defib.yaml, defib keeps the last log lines of a machine that \
+            fails. This command then prints the patch for Talos.";
+        wrap(text, 0, COLUMNS).iter().for_each(|line| print_styled(line));
+    }
+    exit
+}
+
+/// Adds the patch for the nodes that send no logs.
+fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
+    let cluster = config
+        .clusters
+        .iter()
+        .find(|cluster| cluster.name == report.state.cluster && cluster.satisfies(ProbeRequirement::Logs));
+    let Some(cluster) = cluster else { return };
+    let Some(logs) = config.logs else { return };
+    let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
+    // Log files that this user cannot read do not count as missing.
+    let has_lines =
+        |node: &NodeConfig| !matches!(log_dir.node_log(&cluster.name, &node.name).last_received_ms(), Ok(None));
+    let listen_ip = logs.listen.ip();
+    let local_ip = match cluster.nodes.first() {
+        Some(node) if listen_ip.is_unspecified() => local_address_for(node.address).unwrap_or(listen_ip),
+        _ => listen_ip,
+    };
+    add_log_shipping_advice(
+        &mut report.advice,
+        &cluster.nodes,
+        has_lines,
+        SocketAddr::new(local_ip, logs.listen.port()),
+    );
+}
+
+/// Returns the local address that routes to `node`. Sends no packet.
+fn local_address_for(node: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if node.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((node, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
+    // There is no advice for a host that defib cannot query, so such findings are listed too.
+    let is_blind_spot = |finding: &&OpenFindingJson| diagnosis::limits_visibility(&finding.key.finding);
+    let blind_spots: Vec<&OpenFindingJson> = report.state.findings.iter().filter(is_blind_spot).collect();
+    let summary = match report.advice.len() {
+        0 if !blind_spots.is_empty() => "nothing to improve, as far as defib can see".to_owned(),
+        0 => "nothing to improve".to_owned(),
+        1 => "1 thing to improve".to_owned(),
+        count => format!("{count} things to improve"),
+    };
+    let state = report.state.headline.state;
+    let mut lines = vec![format!("{}: {summary}", report.state.cluster)];
+    if state.urgency() > HealthLevel::Risk.urgency() {
+        let state = state.title().to_lowercase();
+        lines.push(format!("  The cluster is not well at the moment ({state}). First run: {command_prefix} check"));
+    }
+    for finding in blind_spots {
+        let text =
+            format!("  ! {} [{}]: {}", finding_title(&finding.key.finding, &[]), finding.key.finding, finding.text);
+        lines.extend(wrap(&text, 4, COLUMNS));
+        for step in &finding.next_steps {
+            lines.extend(wrap(&format!("    → {}", with_invocation(step, command_prefix)), 6, COLUMNS));
+        }
+    }
+    for (index, advice) in report.advice.iter().enumerate() {
+        lines.push(String::new());
+        lines.extend(render_advice(index + 1, advice, command_prefix));
+    }
+    lines
+}
+
+fn render_advice(number: usize, advice: &AdviceJson, command_prefix: &str) -> Vec<String> {
+    // Do not capitalize a node name.
+    let starts_with_node = advice.nodes.iter().any(|node| advice.title.starts_with(&format!("{node} ")));
+    let mut chars = advice.title.chars();
+    let title = match chars.next() {
+        Some(first) if !starts_with_node => first.to_uppercase().chain(chars).collect::<String>(),
+        _ => advice.title.clone(),
+    };
+    let indented = |text: &str, mark: &str| wrap(&format!("   {mark}{text}"), 3 + mark.chars().count(), COLUMNS);
+    let mut lines = wrap(&format!("{number}. {title}  [{}]", advice.finding), 3, COLUMNS);
+    lines.extend(advice.evidence.iter().filter(|text| !text.is_empty()).flat_map(|text| indented(text, "")));
+    lines.extend(advice.next_steps.iter().flat_map(|step| indented(&with_invocation(step, command_prefix), "→ ")));
+    // Not wrapped, so that it can be copied.
+    lines.extend(advice.command.iter().map(|command| format!("     {command}")));
+    for step in &advice.afterwards {
+        lines.extend(indented(step.text, "→ "));
+        lines.push(format!("     {}", step.command));
+    }
+    lines.extend(
+        advice.iac_snippets.iter().flat_map(|snippet| indented(&format!("{}: {}", snippet.tool, snippet.text), "  ")),
+    );
+    lines
+}

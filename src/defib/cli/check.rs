@@ -1,0 +1,317 @@
+//! `defib check`: probes once, without the daemon. One pass cannot show how long or how often something has failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use defib_clusters::clients::FleetClients;
+use defib_clusters::observe::ClusterObserver;
+use defib_config::Config;
+use defib_engine::diagnosis;
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
+use defib_engine::playbook::Playbook;
+use defib_engine::record::JournalBatch;
+use defib_engine::route::ApiRoute;
+use defib_engine::saved::SavedState;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::HumanDuration;
+use defib_presentation::api;
+use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel, WatchedCluster};
+use defib_presentation::report::status_screen;
+use defib_system::awake_time;
+use defib_system::clock::Clock;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::call::DaemonClient;
+use super::credentials::privileges;
+use super::{
+    CliExit, OutputFormat, build_runtime, is_rehearsal, print_error, print_json, print_styled, reject_rehearsal,
+    require_cluster, self_invocation, status,
+};
+use crate::compose;
+use crate::driver::{EngineDriver, EnginePorts};
+
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `--wait` waits by default: longer than a kubelet's longest back-off and a reboot together.
+const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Minimum and maximum interval between passes of `--wait`. Within this range it is a quarter of the elapsed time.
+const WAIT_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(15));
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib check\n  \
+    defib check --wait healthy --timeout 5m && echo 'go on with the next node'\n  \
+    defib check --cluster prod --output json | jq '.[0].root'\n\n\
+    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict. \
+    With --wait: 0 as soon as it is so, else the code of the last look")]
+pub(super) struct CheckArgs {
+    /// Only this cluster
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+    /// End with 5 also where a cluster is at risk
+    #[arg(long)]
+    strict: bool,
+    /// Look again, every 3 to 15 seconds, until every cluster is in this state
+    #[arg(long, value_name = "STATE", value_enum)]
+    wait: Option<WaitCondition>,
+    /// How long --wait goes on, such as 90s or 1h (default: 10m)
+    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = super::parse_duration)]
+    timeout: Option<Duration>,
+}
+
+/// What `--wait` waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum WaitCondition {
+    /// Every node does its part. With --strict, no risk is open either
+    Healthy,
+    /// People can use the cluster, even if it is degraded
+    Usable,
+}
+
+impl CheckArgs {
+    pub(super) fn new(cluster: Option<String>, output: OutputFormat, strict: bool) -> CheckArgs {
+        CheckArgs { cluster, output, strict, wait: None, timeout: None }
+    }
+
+    /// The exit code for one cluster.
+    fn exit_code(&self, report: &CheckReport) -> CliExit {
+        match report.state.headline.state {
+            HealthLevel::Risk | HealthLevel::Degraded if self.wait == Some(WaitCondition::Usable) => CliExit::Success,
+            level => CliExit::from_level(level, self.strict),
+        }
+    }
+}
+
+pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    let daemon_running = defib_journal::writer_pid(&config.journal_dir).is_some();
+    // The suggested next steps in a rehearsal also name this command.
+    if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && is_rehearsal(&config) {
+        print_error("defib: a model has no addresses to look at, so this is what `defib status` shows");
+        return status::main(&status::StatusArgs::default(), &config);
+    }
+    if let Err(exit) = reject_rehearsal(&config) {
+        return exit;
+    }
+    let multi_cluster = match select_cluster(args.cluster.as_deref(), &mut config) {
+        Ok(multi_cluster) => multi_cluster,
+        Err(exit) => return exit,
+    };
+    let runtime = match build_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return exit,
+    };
+    if !daemon_running {
+        bind_warnings(&config).for_each(|text| print_error(&format!("defib: {text}")));
+    }
+    let reports = runtime.block_on(check_until_condition(args, &config, multi_cluster, playbooks));
+    let worst = reports.iter().map(|report| args.exit_code(report)).max().unwrap_or(CliExit::Success);
+    if args.output == OutputFormat::Json {
+        return worst.max(print_json(&reports));
+    }
+    let command_prefix = self_invocation(&config);
+    for (index, report) in reports.iter().enumerate() {
+        if index > 0 {
+            print_styled("");
+        }
+        status_screen::render_check(report, &command_prefix, daemon_running).iter().for_each(|line| print_styled(line));
+    }
+    worst
+}
+
+/// Probes until the `--wait` condition holds or the timeout expires. Returns the last reports.
+async fn check_until_condition(
+    args: &CheckArgs,
+    config: &Config,
+    multi_cluster: bool,
+    playbooks: Vec<Playbook>,
+) -> Vec<CheckReport> {
+    let mut checker = ClusterChecker::new(config, multi_cluster, playbooks);
+    let started = Instant::now();
+    let limit = args.timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT);
+    let mut last_printed = None;
+    loop {
+        let reports = checker.check_once().await;
+        if args.wait.is_none() {
+            return reports;
+        }
+        let worst = reports
+            .iter()
+            .filter(|report| args.exit_code(report) != CliExit::Success)
+            .max_by_key(|report| args.exit_code(report));
+        let Some(worst) = worst else { return reports };
+        let ClusterStateJson { cluster, headline, root, .. } = &worst.state;
+        let remaining = limit.saturating_sub(started.elapsed());
+        if remaining.is_zero() {
+            print_error(&format!("defib: timeout: {cluster} is still not as you asked after {}", HumanDuration(limit)));
+            return reports;
+        }
+        let current = Some((cluster.clone(), headline.state, root.clone()));
+        if current != last_printed {
+            let remaining = HumanDuration(Duration::from_secs(remaining.as_secs() + 1));
+            let state = headline.state.title();
+            print_error(&format!("defib: waiting up to {remaining}. {cluster}: {state}: {}", headline.sentence));
+        }
+        last_printed = current;
+        sleep((started.elapsed() / 4).clamp(WAIT_INTERVAL_RANGE.0, WAIT_INTERVAL_RANGE.1).min(remaining)).await;
+    }
+}
+
+/// Returns the broken safety nets per cluster, which only the daemon knows. The daemon is optional here, so the timeout
+/// is short.
+async fn fetch_broken_safety_nets(config: &Config) -> BTreeMap<ClusterId, String> {
+    if defib_journal::writer_pid(&config.journal_dir).is_none() {
+        return BTreeMap::new();
+    }
+    let answer =
+        timeout(DAEMON_TIMEOUT, DaemonClient::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
+    let Ok(Ok(states)) = answer else { return BTreeMap::new() };
+    let mut broken_nets = BTreeMap::new();
+    for state in states {
+        let broken = state.findings.into_iter().find(|finding| finding.key.finding == diagnosis::SAFETY_NET_BROKEN);
+        if let Some(finding) = broken {
+            broken_nets.insert(state.cluster, finding.text);
+        }
+    }
+    broken_nets
+}
+
+/// Returns a warning for each address that the daemon could not bind. Call only when no daemon is running.
+fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
+    let fallbacks = config
+        .clusters
+        .iter()
+        .filter_map(|cluster| Some((format!("lifeline of {}", cluster.name), cluster.api_fallback.as_ref()?.listen?)));
+    let metrics = config.metrics_listen.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
+    fallbacks.chain(metrics).filter_map(|(label, address)| {
+        let error = std::net::TcpListener::bind(address).err()?;
+        // The daemon may be another user, with other rights.
+        if error.kind() == ErrorKind::PermissionDenied {
+            return None;
+        }
+        Some(format!("warning: {label}: defib could not listen on {address}: {error}"))
+    })
+}
+
+/// Keeps only the named cluster, if one is named. Returns whether the file has several clusters.
+pub(super) fn select_cluster(name: Option<&str>, config: &mut Config) -> Result<bool, CliExit> {
+    let multi_cluster = config.clusters.len() > 1;
+    if let Some(name) = name {
+        require_cluster(name, config)?;
+        config.clusters.retain(|cluster| cluster.name == *name);
+    }
+    Ok(multi_cluster)
+}
+
+/// Limits concurrency, so that probes do not delay each other.
+const MAX_CONCURRENT_PROBES: usize = 256;
+
+/// Runs every probe once, up to [`MAX_CONCURRENT_PROBES`] at a time, and diagnoses the results.
+pub(super) async fn check_once(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> Vec<CheckReport> {
+    ClusterChecker::new(config, multi_cluster, playbooks).check_once().await
+}
+
+/// State reused across passes. The clients keep their connections and track calls that still hang on a machine, so that
+/// those calls are not duplicated.
+struct ClusterChecker<'a> {
+    config: &'a Config,
+    multi_cluster: bool,
+    clock: Clock,
+    settings: FleetSettings,
+    clients: Arc<FleetClients>,
+    observer: Arc<ClusterObserver>,
+    /// Warnings are printed on the first pass only.
+    warned: bool,
+    _heartbeat: JoinSet<std::convert::Infallible>,
+}
+
+impl ClusterChecker<'_> {
+    fn new(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
+        let clock = Clock::start();
+        let settings = FleetSettings { one_shot: true, ..compose::engine_settings(config, playbooks) };
+        let clients = Arc::new(FleetClients::new(&config.clusters));
+        let observer = Arc::new(ClusterObserver::with_clients(Arc::clone(&clients), &config.network_checks, clock));
+        let mut heartbeat = JoinSet::new();
+        heartbeat.spawn(awake_time::run_heartbeat());
+        ClusterChecker {
+            config,
+            multi_cluster,
+            clock,
+            settings,
+            clients,
+            observer,
+            warned: false,
+            _heartbeat: heartbeat,
+        }
+    }
+
+    async fn check_once(&mut self) -> Vec<CheckReport> {
+        let first_pass = !std::mem::replace(&mut self.warned, true);
+        let ClusterChecker { config, multi_cluster, clock, settings, clients, observer, .. } = &*self;
+        let mut probes = JoinSet::new();
+        let mut observations = Vec::<Observation>::new();
+        for (target, _, kind) in observer.probe_requests() {
+            if probes.len() == MAX_CONCURRENT_PROBES {
+                observations.extend(probes.join_next().await.and_then(Result::ok));
+            }
+            let observer = Arc::clone(observer);
+            probes.spawn(async move { observer.probe(&target, kind).await });
+        }
+        let (remaining, mut broken_nets) = tokio::join!(probes.join_all(), fetch_broken_safety_nets(config));
+        observations.extend(remaining);
+        // The report omits risks when the screen is full, so print these separately.
+        if first_pass {
+            for text in BTreeSet::from_iter(broken_nets.values()) {
+                print_error(&format!("defib: warning: {text}"));
+            }
+        }
+        for observation in &mut observations {
+            if let (ProbeTarget::Local(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(safety_nets))) =
+                (&observation.target, &mut observation.outcome)
+            {
+                safety_nets.problems.extend(broken_nets.remove(cluster));
+            }
+        }
+        observations.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
+        if first_pass {
+            for text in privileges::missing_privileges(clients, &observations).await {
+                print_error(&format!("defib: {text}"));
+            }
+        }
+
+        let resolved = crate::daemon::map_host_names(config, &observations);
+        let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopPorts);
+        let now = clock.now();
+        driver.run_turn(resolved.into_iter().map(EngineEvent::Observed), now);
+        let build_report = |cluster: &defib_config::ClusterConfig| {
+            let cluster_observations: Vec<_> = observations
+                .iter()
+                .filter(|observation| observation.target.cluster().is_none_or(|id| *id == cluster.name))
+                .collect();
+            let status = driver.status(&cluster.name)?;
+            let missing = api::missing_credentials(|needs| cluster.satisfies(needs));
+            let allowed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
+            let watched =
+                WatchedCluster { allowed_playbooks: allowed, ..compose::cluster_info(cluster, *multi_cluster) };
+            Some(api::build_check_report(watched.text_context(config.mode), status, &cluster_observations, missing))
+        };
+        config.clusters.iter().filter_map(build_report).collect()
+    }
+}
+
+/// No-op ports for a single pass: there is no journal, and no action is started.
+struct NoopPorts;
+
+impl EnginePorts for NoopPorts {
+    fn write_batch(&mut self, _: JournalBatch) {}
+    fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
+    fn start_step(&mut self, _: StepPermit) {}
+    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
+}

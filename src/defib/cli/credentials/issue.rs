@@ -1,0 +1,185 @@
+//! `defib credentials issue`: issues least-privilege client certificates for defib.
+//!
+//! The CA key is only read for signing and never written. All files are generated before the first is written, and only
+//! their owner can read them. Existing files are replaced only with `--force`.
+
+mod talos_ca;
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use clap::Args;
+use defib_clusters::ca::{CaError, CertificateAuthority, IssuedCertificate};
+use defib_clusters::client::credential::CredentialError;
+use defib_clusters::client::tls::PemSource;
+use defib_system::private_files;
+
+use super::super::{CliExit, format_error_chain, print_error, print_line};
+
+#[derive(Debug, Args)]
+pub(super) struct IssueArgs {
+    /// A control plane's machine configuration of Talos, or its secrets
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["kubernetes", "etcd"])]
+    from: Option<PathBuf>,
+    /// The CA of Kubernetes: its certificate and its key
+    #[arg(long, num_args = 2, value_names = ["CERTIFICATE", "KEY"], conflicts_with = "from")]
+    kubernetes: Vec<PathBuf>,
+    /// The CA of etcd: its certificate and its key
+    #[arg(long, num_args = 2, value_names = ["CERTIFICATE", "KEY"], conflicts_with = "from")]
+    etcd: Vec<PathBuf>,
+    /// The folder in which they are written; made where it is missing
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// How long they are valid; never longer than their CA
+    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    days: u32,
+    /// Write over files that are there
+    #[arg(long)]
+    force: bool,
+}
+
+/// The service that a client certificate is issued for.
+struct CertificateProfile {
+    /// The key in `defib.yaml` and the file stem.
+    name: &'static str,
+    group: Option<&'static str>,
+    /// What the owner of the certificate may do.
+    permissions: &'static str,
+    /// Substrings of the names that Talos, kubeadm and k3s give to their other CAs.
+    other_ca_keywords: &'static [&'static str],
+}
+
+const KUBERNETES: CertificateProfile = CertificateProfile {
+    name: "kubernetes",
+    // Kubernetes' own roles let this group read the health endpoints and the metrics, and nothing else.
+    group: Some("system:monitoring"),
+    permissions: "may read health and metrics of the API servers, and nothing else",
+    other_ca_keywords: &["etcd", "front-proxy", "request-header", "talos"],
+};
+
+/// Commands for the role that lets the Kubernetes certificate list worker nodes. Not indented, because scripts copy the
+/// indented output lines into `defib.yaml`.
+const NODES_ROLE_HINT: [&str; 4] = [
+    "To let defib see which workers are Ready, allow it to list the nodes:",
+    "kubectl create clusterrole defib --verb=list --resource=nodes",
+    "kubectl create clusterrolebinding defib --clusterrole=defib --user=defib",
+    "",
+];
+
+const ETCD: CertificateProfile = CertificateProfile {
+    name: "etcd",
+    group: None,
+    permissions: "may read and change ALL of etcd, for etcd has no lesser client unless you made roles: guard its key as you guard the cluster",
+    other_ca_keywords: &["kubernetes", "front-proxy", "request-header", "talos"],
+};
+
+impl CertificateProfile {
+    /// Returns whether a CA with this name probably belongs to another service. CA names are arbitrary, so this is a
+    /// guess.
+    fn is_likely_wrong_ca(&self, name: &str) -> bool {
+        let name = name.to_ascii_lowercase();
+        !name.contains(self.name) && self.other_ca_keywords.iter().any(|keyword| name.contains(keyword))
+    }
+}
+
+/// A new certificate with its CA's certificate.
+struct CertificateBundle {
+    profile: &'static CertificateProfile,
+    ca_pem: String,
+    issued: IssuedCertificate,
+}
+
+impl CertificateBundle {
+    /// Returns file names and contents, with the key last.
+    fn files(&self) -> [(String, &str); 3] {
+        let name = self.profile.name;
+        [
+            (format!("{name}-ca.crt"), self.ca_pem.as_str()),
+            (format!("{name}.crt"), &self.issued.certificate),
+            (format!("{name}.key"), &self.issued.key),
+        ]
+    }
+}
+
+pub(super) fn main(args: &IssueArgs) -> CliExit {
+    match issue_certificates(args) {
+        Ok(lines) => {
+            lines.iter().for_each(|line| print_line(line));
+            CliExit::Success
+        }
+        Err(reason) => {
+            print_error(&format!("defib: {reason}"));
+            CliExit::UsageError
+        }
+    }
+}
+
+fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
+    let pair = |files: &[PathBuf]| match files {
+        [certificate, key, ..] => Some((PemSource::File(certificate.clone()), PemSource::File(key.clone()))),
+        _ => None,
+    };
+    let cas = match &args.from {
+        Some(file) => {
+            talos_ca::read_cas(file).map_err(|problems| format_error_chain(&CredentialError::from(problems)))?
+        }
+        None => talos_ca::ClusterCas { kubernetes: pair(&args.kubernetes), etcd: pair(&args.etcd) },
+    };
+    let now = SystemTime::now();
+    let mut bundles = Vec::new();
+    for (profile, ca) in [(&KUBERNETES, cas.kubernetes), (&ETCD, cas.etcd)] {
+        let Some((certificate, key)) = ca else { continue };
+        let to_message =
+            |error: CaError| format!("no certificate for {}: {}", profile.name, format_error_chain(&error));
+        let ca = CertificateAuthority::load(certificate, key, now).map_err(to_message)?;
+        if let Some(name) = ca.name()
+            && profile.is_likely_wrong_ca(&name)
+        {
+            let service = profile.name;
+            print_error(&format!(
+                "defib: the CA for {service} has the name {name:?}. If it belongs to another part of the cluster, {service} \
+                 will refuse the certificate"
+            ));
+        }
+        let issued = ca.issue("defib", profile.group, args.days, now).map_err(to_message)?;
+        bundles.push(CertificateBundle { profile, ca_pem: ca.certificate_pem(), issued });
+    }
+    write_files(args, &bundles)?;
+    Ok(render_summary(&args.out, &bundles))
+}
+
+/// Writes all files. If one of them exists, none is written, unless `--force` is given.
+fn write_files(args: &IssueArgs, bundles: &[CertificateBundle]) -> Result<(), String> {
+    let files: Vec<(PathBuf, &str)> =
+        bundles.iter().flat_map(CertificateBundle::files).map(|(name, text)| (args.out.join(name), text)).collect();
+    let existing: Vec<String> =
+        files.iter().filter(|(file, _)| file.exists()).map(|(file, _)| file.display().to_string()).collect();
+    if !existing.is_empty() && !args.force {
+        return Err(format!("there already: {}; name another folder with --out, or say --force", existing.join(", ")));
+    }
+    private_files::create_dir_all(&args.out)
+        .map_err(|error| format!("cannot make the folder {}: {error}", args.out.display()))?;
+    private_files::write_files(&files).map_err(|(file, error)| format!("cannot write {}: {error}", file.display()))
+}
+
+/// Lists the new files, each certificate's permissions, and the configuration to add.
+fn render_summary(dir: &Path, bundles: &[CertificateBundle]) -> Vec<String> {
+    let display_path = |name: &str| dir.join(name).display().to_string();
+    let mut lines = Vec::new();
+    for CertificateBundle { profile, issued, .. } in bundles {
+        let until = humantime::format_rfc3339_seconds(issued.not_after).to_string();
+        let day = until.split('T').next().unwrap_or_default();
+        lines.push(format!("{}: {}; until {day}", display_path(&format!("{}.crt", profile.name)), profile.permissions));
+    }
+    if bundles.iter().any(|bundle| bundle.profile.name == KUBERNETES.name) {
+        lines.extend(NODES_ROLE_HINT.map(str::to_owned));
+    }
+    lines
+        .push("The authorities' keys were used once and written nowhere. In defib.yaml, under the cluster:".to_owned());
+    for bundle in bundles {
+        let [ca, certificate, key] =
+            bundle.files().map(|(name, _)| serde_json::Value::from(display_path(&name)).to_string());
+        lines.push(format!("    {}: {{ ca: {ca}, certificate: {certificate}, key: {key} }}", bundle.profile.name));
+    }
+    lines
+}

@@ -1,0 +1,109 @@
+//! `defib credentials proxmox`: prints the commands that create defib's API tokens, for an operator to run on a Proxmox
+//! host. They are derived from the configuration alone.
+//!
+//! A token's privileges are the intersection of its own and its user's, so both get each role on the same paths.
+
+use defib_clusters::hypervisor::proxmox::api::{ACT_ROLE, ProxmoxRole, WATCH_ROLE};
+use defib_config::{Config, HypervisorConfig, NodeConfig, ProxmoxTokenConfig, ProxmoxTrust};
+
+use super::super::{CliExit, print_error, print_line};
+
+/// The Proxmox superuser, which needs no role.
+const ROOT_USER: &str = "root@pam";
+
+pub(super) fn main(config: &Config) -> CliExit {
+    if config.hypervisors.is_empty() {
+        print_error(&format!(
+            "defib: {} names no hypervisor. Write one under `hypervisors` first: docs/proxmox.md shows how",
+            config.file.display()
+        ));
+        return CliExit::UsageError;
+    }
+    for (index, hypervisor) in config.hypervisors.iter().enumerate() {
+        if index > 0 {
+            print_line("");
+        }
+        let clusters = config.clusters.iter();
+        let clusters = clusters.filter(|cluster| cluster.hypervisor.as_ref() == Some(hypervisor));
+        let nodes: Vec<&NodeConfig> = clusters.flat_map(|cluster| &cluster.nodes).collect();
+        render_script(hypervisor, &nodes).iter().for_each(|line| print_line(line));
+    }
+    CliExit::Success
+}
+
+fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &[&NodeConfig]) -> Vec<String> {
+    let mut lines = vec![
+        format!("# Tokens for {name}. Run this on one host of that Proxmox cluster, as root."),
+        String::new(),
+        "# defib watches with this token, and cannot change anything with it.".to_owned(),
+        role_command(WATCH_ROLE),
+    ];
+    lines.extend(token_commands(&proxmox.read_token));
+    lines.extend(acl_commands(&proxmox.read_token, WATCH_ROLE, "/"));
+    if let Some(write_token) = &proxmox.write_token {
+        lines.push(String::new());
+        lines.push(
+            "# defib starts, resumes and resets the VMs of your nodes with this token, and raises their CPU share."
+                .to_owned(),
+        );
+        lines.push(role_command(ACT_ROLE));
+        // Both may be the same token, or belong to the same user.
+        lines.extend(token_commands(write_token).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
+        if nodes.iter().any(|node| node.vm_id.is_none()) {
+            lines
+                .push("# Replace each ID_OF_… by the id of that node's VM: `qm list` on its host shows it.".to_owned());
+        }
+        for node in nodes {
+            let vm_id = match node.vm_id {
+                Some(id) => id.to_string(),
+                None => format!("ID_OF_{}", node.name),
+            };
+            lines.extend(acl_commands(write_token, ACT_ROLE, &format!("/vms/{vm_id}")));
+        }
+    }
+    lines.push(String::new());
+    lines.extend(trust_instructions(&proxmox.trust));
+    lines
+}
+
+fn role_command(ProxmoxRole { name, privileges }: ProxmoxRole) -> String {
+    format!("pveum role add {name} --privs \"{}\"", privileges.join(" "))
+}
+
+/// Returns the commands that create a user and its token. Proxmox shows the secret once.
+fn token_commands(ProxmoxTokenConfig { id, secret_file }: &ProxmoxTokenConfig) -> Vec<String> {
+    let (user, name) = id.split_once('!').unwrap_or((id, ""));
+    let mut lines = Vec::new();
+    if user != ROOT_USER {
+        lines.push(format!("pveum user add '{user}'"));
+    }
+    lines.push(format!("# This prints the secret once. Write it into {} on defib's host:", secret_file.display()));
+    lines.push(format!("pveum user token add '{user}' {name} --privsep 1"));
+    lines
+}
+
+/// Returns the commands that grant `role` to a token and its user.
+fn acl_commands(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: ProxmoxRole, path: &str) -> Vec<String> {
+    let user = id.split('!').next().unwrap_or(id);
+    let mut lines = Vec::new();
+    if user != ROOT_USER {
+        lines.push(format!("pveum acl modify {path} --roles {} --users '{user}'", role.name));
+    }
+    lines.push(format!("pveum acl modify {path} --roles {} --tokens '{id}'", role.name));
+    lines
+}
+
+/// Returns instructions for obtaining the hosts' certificates.
+fn trust_instructions(trust: &ProxmoxTrust) -> Vec<String> {
+    match trust {
+        ProxmoxTrust::Ca(file) => vec![
+            format!("# `ca-file`: copy /etc/pve/pve-root-ca.pem from here to {} on defib's host.", file.display()),
+            "# If /etc/pve/local/pveproxy-ssl.pem exists, copy the CA of that certificate instead.".to_owned(),
+        ],
+        ProxmoxTrust::Fingerprints(_) => vec![
+            "# `fingerprints`: on each host, run this. If pveproxy-ssl.pem exists there, name that file instead."
+                .to_owned(),
+            "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem".to_owned(),
+        ],
+    }
+}

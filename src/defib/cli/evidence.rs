@@ -1,0 +1,197 @@
+//! `defib evidence`: the evidence of an incident: logs that were saved before an action, the lines that the machines
+//! sent, snapshots of etcd, and the flight recording.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use defib_clusters::execute::{EVIDENCE_DIR, evidence_file_stem};
+use defib_clusters::logs::{LogDirectory, NodeLog};
+use defib_config::Config;
+use defib_engine::time::UnixMs;
+use defib_journal::recording;
+use defib_presentation::api::{API_VERSION, SIMULATION_NOTICE};
+use defib_presentation::history::JournalHistory;
+use defib_system::{file, wall_clock};
+use serde::Serialize;
+
+use super::incident::{IncidentSelector, LoadedIncident};
+use super::{CliExit, OutputFormat, print_error, print_json, print_line, print_sentence, self_invocation, shell_quote};
+
+/// Maximum bytes printed per file. Logs are already limited when they are collected.
+const MAX_PRINTED_BYTES: u64 = 32 * 1024 * 1024;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib evidence                   of the newest outage\n  \
+    defib evidence I-7 --full | less\n\n\
+    Exit codes: 0 done, 2 misuse, or no such incident, 4 there is no journal, or no incident in it")]
+pub(super) struct EvidenceArgs {
+    #[command(flatten)]
+    selector: IncidentSelector,
+    /// Print the saved logs, too
+    #[arg(long, conflicts_with = "output")]
+    full: bool,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+/// A saved file.
+#[derive(Debug, Serialize)]
+struct EvidenceFile {
+    #[serde(rename = "what")]
+    kind: EvidenceKind,
+    /// `None` if the file covers the whole cluster.
+    node: Option<String>,
+    /// Unix time in milliseconds.
+    at_ms: i64,
+    file: PathBuf,
+    bytes: u64,
+    /// Set for [`EvidenceKind::Received`], whose `file` is a directory.
+    #[serde(skip)]
+    received_log: Option<NodeLog>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum EvidenceKind {
+    /// A machine's logs from before an action.
+    Logs,
+    /// The lines that a machine sent around the incident.
+    Received,
+    /// etcd's data.
+    Snapshot,
+    /// The input of defib's decisions.
+    Recording,
+}
+
+pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
+    let incident = match args.selector.load(config) {
+        Ok(incident) => incident,
+        Err(exit) => return exit,
+    };
+    let evidence = collect_evidence(&incident, &config.journal_dir);
+    let id = &incident.id;
+    let cluster = &incident.cluster;
+    let command_prefix = self_invocation(config);
+    if args.output == OutputFormat::Json {
+        return print_json(&serde_json::json!({
+            "version": API_VERSION, "model": incident.is_model, "cluster": cluster, "incident": id, "kept": evidence,
+        }));
+    }
+    if incident.is_model {
+        print_line(SIMULATION_NOTICE);
+    }
+    if evidence.is_empty() {
+        print_sentence(&format!(
+            "No file was kept of {id} in {cluster}, or somebody deleted it. The journal has the rest:"
+        ));
+        print_line(&format!("NEXT  {command_prefix} report {id}"));
+        return CliExit::Success;
+    }
+    print_line(&format!("Kept of {id} in {cluster}:"));
+    for item in &evidence {
+        print_line(&format!("  {}", item.summary_line()));
+        print_line(&format!("    {}", item.file.display()));
+    }
+    let of_kind = |kind: EvidenceKind| evidence.iter().filter(move |item| item.kind == kind);
+    let logs = || of_kind(EvidenceKind::Logs).chain(of_kind(EvidenceKind::Received));
+    if args.full {
+        return logs().map(print_evidence).max().unwrap_or(CliExit::Success);
+    }
+    if logs().next().is_some() {
+        print_line(&format!("NEXT  {command_prefix} evidence {id} --full | less"));
+    }
+    for item in of_kind(EvidenceKind::Recording) {
+        print_line(&format!("NEXT  defib replay {}", shell_quote(&item.file)));
+        print_line("      shows what defib would do with other playbooks or limits");
+    }
+    CliExit::Success
+}
+
+impl EvidenceFile {
+    fn summary_line(&self) -> String {
+        let label = match self.kind {
+            EvidenceKind::Logs => "logs",
+            EvidenceKind::Received => "received log lines",
+            EvidenceKind::Snapshot => "snapshot of etcd",
+            EvidenceKind::Recording => "flight recording",
+        };
+        let node = self.node.as_ref().map(|node| format!(", {node}")).unwrap_or_default();
+        let at = wall_clock::format_date_time(self.at_ms);
+        let size = self.bytes.div_ceil(1024);
+        format!("{at}  {label}{node}, {size} KiB:")
+    }
+}
+
+fn print_evidence(item: &EvidenceFile) -> CliExit {
+    let result = match &item.received_log {
+        Some(log) => {
+            print_line(&format!("\n== lines that {} sent", item.node.as_deref().unwrap_or_default()));
+            log.read_all()
+                .try_for_each(|line| line.map(|line| print_line(&line.to_string())))
+                .map_err(|error| error.to_string())
+        }
+        None => {
+            let bytes = file::read_limited(&item.file, MAX_PRINTED_BYTES).map_err(|error| error.to_string());
+            bytes.map(|bytes| print_line(&format!("\n{}", String::from_utf8_lossy(&bytes))))
+        }
+    };
+    match result {
+        Ok(()) => CliExit::Success,
+        Err(error) => {
+            print_error(&format!("defib: cannot read {}: {error}", item.file.display()));
+            CliExit::Unknown
+        }
+    }
+}
+
+/// Collects the files saved by the incident's actions, the log lines stored with it, and its recording.
+fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFile> {
+    let files: Vec<PathBuf> = match std::fs::read_dir(journal.join(EVIDENCE_DIR)) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(_) => Vec::new(),
+    };
+    let mut evidence: Vec<EvidenceFile> = Vec::new();
+    let describe_file = |kind, node: Option<&str>, at_ms, file: &Path| {
+        let bytes = file.metadata().ok()?.len();
+        Some(EvidenceFile {
+            kind,
+            node: node.map(str::to_owned),
+            at_ms,
+            file: file.to_owned(),
+            bytes,
+            received_log: None,
+        })
+    };
+    let history = JournalHistory::from_rows(&incident.rows);
+    let runs = history.cluster(&incident.cluster).runs.iter();
+    for run in runs.filter(|run| run.decision.1.incident.as_ref() == Some(&incident.id)) {
+        for (row, step) in &run.steps {
+            let name = evidence_file_stem(&step.step);
+            for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {
+                let kind = if file.extension().is_some_and(|extension| extension == "txt") {
+                    EvidenceKind::Logs
+                } else {
+                    EvidenceKind::Snapshot
+                };
+                evidence.extend(describe_file(kind, Some(&run.decision.1.node), row.at_ms, file));
+            }
+        }
+    }
+    let received_logs =
+        LogDirectory::in_journal_dir(journal).list_incident_logs(&incident.cluster, &incident.id).unwrap_or_default();
+    for (node, log) in received_logs {
+        let item = describe_file(EvidenceKind::Received, Some(&node), incident.opened_ms, log.as_ref());
+        if let Some(item) = item {
+            evidence.push(EvidenceFile { bytes: log.size_bytes().unwrap_or(0), received_log: Some(log), ..item });
+        }
+    }
+    let find_recording =
+        |name: &String| recording::find_recording(journal, name, &incident.id, UnixMs(incident.opened_ms));
+    let recordings: BTreeSet<PathBuf> = incident.stored_names.iter().filter_map(find_recording).collect();
+    evidence.extend(
+        recordings.iter().filter_map(|file| describe_file(EvidenceKind::Recording, None, incident.opened_ms, file)),
+    );
+    evidence
+}

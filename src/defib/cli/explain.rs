@@ -1,0 +1,265 @@
+//! `defib explain`: shows why defib acts or is blocked: each finding with its causes, each blocker with its values.
+//!
+//! Queries the daemon first, because only the daemon knows when a finding began. Without a daemon it probes once and
+//! says so. After a rehearsal has ended there is no cluster to probe, so nothing is explained.
+
+use defib_config::Config;
+use defib_engine::playbook::Playbook;
+use defib_formats::yaml::suggest_or_list;
+use defib_presentation::api::{ClusterStateJson, CommandRequest, HealthLevel, OfferedPlanJson, PlaybookPlanJson};
+use defib_presentation::report::blocked::{lines_by_blocker, lines_by_playbook};
+use defib_presentation::report::status_screen;
+
+use super::call::{DaemonClient, DaemonClientError, report_unreachable, unwatched_cluster_lines};
+use super::recover::plan::{self, PlanFilter};
+use super::{
+    CliExit, OutputFormat, build_runtime, check, print_error, print_json, print_wrapped, reject_rehearsal,
+    require_cluster, require_node, self_invocation,
+};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib explain                                  every cluster\n  \
+    defib explain prod --playbook restart-kubelet  one playbook, with every check\n  \
+    defib explain prod --node cp2 --output json\n  \
+    defib explain --all                            every playbook on every node, and why it would run or not\n\n\
+    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict")]
+pub(super) struct ExplainArgs {
+    /// Only this cluster
+    #[arg(value_name = "CLUSTER")]
+    cluster: Option<String>,
+    /// Only this playbook, also where no open finding calls for it
+    #[arg(long, value_name = "NAME")]
+    playbook: Option<String>,
+    /// Only this node, also where no open finding calls for anything there
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Every playbook on every node, also those that no open finding calls for, and what blocks each
+    #[arg(long)]
+    all: bool,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+    /// End with 5 also where a cluster is at risk
+    #[arg(long)]
+    strict: bool,
+}
+
+/// Above this number, allowed playbooks are counted instead of listed.
+const MAX_LISTED_PLAYBOOKS: usize = 4;
+
+#[derive(serde::Serialize)]
+struct ClusterExplanation {
+    #[serde(flatten)]
+    state: ClusterStateJson,
+    /// What defib would do if an operator asked for it.
+    plans: Vec<OfferedPlanJson>,
+    /// Shown only with `--all`.
+    #[serde(skip)]
+    other_plans: Vec<OfferedPlanJson>,
+}
+
+pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    if let Err(exit) = validate_args(args, &config, &playbooks) {
+        return exit;
+    }
+    let runtime = match build_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return exit,
+    };
+    let mut explanations = match runtime.block_on(fetch_explanations(args, &DaemonClient::new(&config.journal_dir))) {
+        Ok(explanations) => explanations,
+        Err(error @ DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {
+            if let Err(exit) = reject_rehearsal(&config) {
+                return exit;
+            }
+            print_error(&format!("defib: {error}; what follows was seen once, by one look"));
+            if let Some(text) = ignored_options_warning(args, &config) {
+                print_error(&text);
+            }
+            let check_args = check::CheckArgs::new(args.cluster.clone(), args.output, args.strict);
+            return check::main(&check_args, config, playbooks);
+        }
+        Err(error) => return report_unreachable(&error, &config),
+    };
+    let unwatched = match args.cluster {
+        Some(_) => Vec::new(),
+        None => {
+            unwatched_cluster_lines(&config, explanations.iter().map(|explanation| explanation.state.cluster.as_str()))
+        }
+    };
+    let exit = CliExit::from_levels(
+        explanations.iter().map(|explanation| explanation.state.headline.state),
+        !unwatched.is_empty(),
+        args.strict,
+    );
+    if args.output == OutputFormat::Json {
+        if args.all {
+            explanations.iter_mut().for_each(|explanation| explanation.plans.append(&mut explanation.other_plans));
+        }
+        return print_json(&explanations).max(exit);
+    }
+    let command_prefix = self_invocation(&config);
+    print_wrapped(
+        explanations
+            .iter()
+            .flat_map(|explanation| render_explanation(explanation, args, &command_prefix))
+            .chain(unwatched),
+    );
+    exit
+}
+
+/// Checks that the cluster, the node and the playbook in the arguments exist.
+fn validate_args(args: &ExplainArgs, config: &Config, playbooks: &[Playbook]) -> Result<(), CliExit> {
+    if let Some(name) = &args.cluster {
+        require_cluster(name, config)?;
+    }
+    if let Some(node) = &args.node {
+        let clusters: Vec<_> = config
+            .clusters
+            .iter()
+            .filter(|cluster| args.cluster.as_ref().is_none_or(|name| *name == cluster.name))
+            .collect();
+        let is_known = clusters.iter().flat_map(|cluster| &cluster.nodes).any(|candidate| candidate.name == *node);
+        if !is_known && let Some(first) = clusters.first() {
+            require_node(node, first)?;
+        }
+    }
+    let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
+    if let Some(name) = args.playbook.as_deref()
+        && !names.contains(&name)
+    {
+        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        return Err(CliExit::UsageError);
+    }
+    Ok(())
+}
+
+/// Returns a warning about options that need the daemon, with an alternative command. `None` if none was given.
+fn ignored_options_warning(args: &ExplainArgs, config: &Config) -> Option<String> {
+    let mut options = Vec::new();
+    if let Some(name) = &args.playbook {
+        options.push(format!("--playbook {name}"));
+    }
+    if let Some(name) = &args.node {
+        options.push(format!("--node {name}"));
+    }
+    if args.all {
+        options.push("--all".to_owned());
+    }
+    if options.is_empty() {
+        return None;
+    }
+    let options = options.join(" ");
+    let cluster = if config.clusters.len() == 1 {
+        String::new()
+    } else {
+        format!(" --cluster {}", args.cluster.as_deref().unwrap_or("NAME"))
+    };
+    let command = format!("{} recover --dry-run{cluster} {options}", self_invocation(config));
+    Some(format!("defib: one look ignores {options}. To see what playbooks would do: {command}"))
+}
+
+async fn fetch_explanations(
+    args: &ExplainArgs,
+    client: &DaemonClient,
+) -> Result<Vec<ClusterExplanation>, DaemonClientError> {
+    let path = match &args.cluster {
+        Some(name) => format!("status?cluster={name}"),
+        None => "status".to_owned(),
+    };
+    let states: Vec<ClusterStateJson> = client.get(&path).await?;
+    let mut explanations = Vec::new();
+    for state in states {
+        let request = CommandRequest {
+            cluster: Some(state.cluster.clone()),
+            playbook: args.playbook.clone(),
+            node: args.node.clone(),
+            preview: true,
+            ..CommandRequest::default()
+        };
+        let answer = client.preview(&request).await?;
+        let filter = PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), all: args.all };
+        let (plans, other_plans) = filter.split(answer.plans);
+        explanations.push(ClusterExplanation { state, plans, other_plans });
+    }
+    Ok(explanations)
+}
+
+fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, command_prefix: &str) -> Vec<String> {
+    let state = &explanation.state;
+    let mut notices = plan::daemon_notices(state);
+    if state.mode != "observe" && state.pauses.is_empty() && state.headline.state != HealthLevel::Healthy {
+        notices.push("  first   `defib pause --reason WHY`, if you restart a node yourself".to_owned());
+    }
+    let mut lines = status_screen::render_explain(state, &notices, command_prefix);
+    lines.push(String::new());
+    lines.extend(render_decisions(state, args));
+    // One playbook or one node is shown with every check.
+    if !args.all && (args.playbook.is_some() || args.node.is_some()) {
+        lines.extend(explanation.plans.iter().flat_map(plan::render_plan));
+    }
+    if args.all {
+        lines.extend(plan::render_all_plans(explanation.plans.iter().chain(&explanation.other_plans)));
+    } else {
+        lines.extend(plan::hidden_plans_note(explanation.other_plans.len()));
+    }
+    lines
+}
+
+/// Renders the active run, the playbooks that would run, and the blockers of the rest.
+fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String> {
+    let allowed = match state.allowed_playbooks.len() {
+        0 => "nothing".to_owned(),
+        1..=MAX_LISTED_PLAYBOOKS => state.allowed_playbooks.join(", "),
+        count => format!("{count} playbooks"),
+    };
+    let mut lines = vec![format!("PLAYBOOKS in mode {}; allowed: {allowed}", state.mode)];
+    if let Some(reason) = &state.without_journal {
+        lines.push(format!("  nothing, ever: {reason}"));
+    }
+    if let Some(reason) = &state.observe_only_reason {
+        lines.push(format!("  nothing, until that is mended: {reason}"));
+    }
+    let is_selected = |playbook: &str, node: &str| {
+        args.playbook.as_ref().is_none_or(|name| playbook == *name)
+            && args.node.as_ref().is_none_or(|name| node == *name)
+    };
+    let run = state.run.as_ref().filter(|run| is_selected(&run.playbook, &run.node));
+    if let Some(run) = run {
+        lines.push(format!("  {} {}: {}", run.playbook, run.node, run.phase));
+    }
+    let is_shown = |plan: &&PlaybookPlanJson| {
+        let is_running = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
+        !is_running
+            && is_selected(&plan.playbook, &plan.node)
+            && (args.all || args.playbook.is_some() || !plan.inapplicable)
+    };
+    let plans: Vec<&PlaybookPlanJson> = state.decisions.iter().filter(is_shown).collect();
+    if plans.is_empty() && run.is_none() {
+        lines.push("  nothing: no open finding calls for a playbook that is allowed".to_owned());
+    }
+    for plan in plans.iter().filter(|plan| plan.would_run) {
+        let pending: Vec<&str> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
+        let pending =
+            if pending.is_empty() { "starts now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
+        lines.push(format!("  {} {}: {pending}", plan.playbook, plan.node));
+        if plan.unproven {
+            lines.push(plan::UNPROVEN_WARNING.to_owned());
+        }
+    }
+    let blocked = plans.iter().filter(|plan| !plan.would_run);
+    let blocked = blocked.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+    // Explicitly selected playbooks are shown with all their blockers.
+    let detailed = args.all || args.playbook.is_some() || args.node.is_some();
+    let blocked = if detailed {
+        lines_by_playbook(blocked)
+    } else {
+        lines_by_blocker(blocked).iter().map(|text| format!("  {text}")).collect()
+    };
+    if !blocked.is_empty() {
+        lines.push("BLOCKED, and by what".to_owned());
+    }
+    lines.extend(blocked);
+    lines
+}

@@ -1,0 +1,119 @@
+//! Output of `defib` without arguments, the command list in `--help`, and shell completions.
+
+use std::path::Path;
+
+use clap::builder::PossibleValuesParser;
+use clap_complete::Shell;
+use defib_config::load_config_lenient;
+use defib_presentation::report::wrap;
+use defib_simulator::scenario;
+
+use super::{CliExit, print_line, print_styled, self_invocation};
+
+/// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
+const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
+    ("Look", &["top", "status", "check", "explain", "logs", "history", "report", "evidence", "audit", "dashboard"]),
+    ("Act", &["recover", "approve", "pause", "resume", "ack", "snapshot"]),
+    ("Set up and try", &["rehearse", "init", "credentials", "config", "run", "reload", "notify", "playbook", "replay"]),
+];
+/// Narrow, because the man page indents these lines.
+const HELP_COLUMNS: usize = 72;
+
+/// Installs a help template that groups the subcommands. clap supports only a flat list.
+pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
+    let mut commands: Vec<_> =
+        command.get_subcommands().map(|subcommand| (help_position(subcommand.get_name()), subcommand)).collect();
+    commands.sort_by_key(|(key, _)| *key);
+    let name_width = commands.iter().map(|(_, subcommand)| subcommand.get_name().len()).max().unwrap_or(0);
+    // The packaging script and the released-interface test parse this list: a command line starts with two spaces.
+    let mut lines = vec!["Commands:".to_owned()];
+    for group in commands.chunk_by(|(previous, _), (next, _)| previous.0 == next.0) {
+        if let Some(((index, _), _)) = group.first() {
+            lines.push(format!(" {}", COMMAND_GROUPS[*index].0.to_uppercase()));
+        }
+        for (_, subcommand) in group {
+            let description = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+            lines.extend(wrap(
+                &format!("  {:<name_width$}  {description}", subcommand.get_name()),
+                name_width + 4,
+                HELP_COLUMNS,
+            ));
+        }
+    }
+    let list = lines.join("\n");
+    command.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}\n\nOptions:\n{{options}}{{after-help}}"
+    ))
+}
+
+/// Returns the index of a command's group, and the command's position in it.
+fn help_position(name: &str) -> (usize, usize) {
+    for (group, (_, names)) in COMMAND_GROUPS.iter().enumerate() {
+        if let Some(position) = names.iter().position(|listed| *listed == name) {
+            return (group, position);
+        }
+    }
+    (COMMAND_GROUPS.len() - 1, usize::MAX)
+}
+
+/// Suggests next steps for the setup state of this host. Exits with a usage error, so that a script that omits the
+/// subcommand does not read the result as "healthy".
+pub(super) fn print_getting_started(file: &Path) -> CliExit {
+    let config = load_config_lenient(file);
+    let command_prefix = match &config {
+        Some(config) => self_invocation(config),
+        None => "defib".to_owned(),
+    };
+    let (situation, commands): (String, &[(&str, &str)]) = match &config {
+        Some(config) if defib_journal::writer_pid(&config.journal_dir).is_some() => (
+            "It runs on this host.".to_owned(),
+            &[
+                ("top", "the live screen"),
+                ("status", "the same once: what is wrong, why, and what to do"),
+                ("recover", "shows a plan of repair, and asks before it acts"),
+            ],
+        ),
+        Some(_) => (
+            format!("It is set up in {}, and does not run.", file.display()),
+            &[("check", "looks at your cluster once, and changes nothing"), ("run", "watches until you stop it")],
+        ),
+        None if matches!(file.try_exists(), Ok(false)) => (
+            format!("It is not set up here: there is no {}.", file.display()),
+            &[
+                ("rehearse", "plays an outage in ten seconds, without a cluster"),
+                ("init", "writes defib.yaml for your own cluster"),
+                ("check", "then looks at it once, and changes nothing"),
+            ],
+        ),
+        None => (
+            format!("It cannot read {}. The service's file needs sudo.", file.display()),
+            &[("config check", "shows why"), ("rehearse", "plays an outage in ten seconds, without a cluster")],
+        ),
+    };
+    print_styled("defib watches Kubernetes control planes from outside, and names the cause of an");
+    print_styled(&format!("outage. {situation}\n"));
+    for (command, description) in commands.iter().chain([&("help", "lists all commands")]) {
+        print_styled(&format!("  {command_prefix} {command:<14}# {description}"));
+    }
+    CliExit::UsageError
+}
+
+/// Prints shell completions, including the story names.
+pub(super) fn print_completions(command: clap::Command, shell: Shell) -> CliExit {
+    // clap requires `'static` names.
+    let stories: Vec<&'static str> = scenario::all().into_iter().map(|story| &*story.name.leak()).collect();
+    let names = PossibleValuesParser::new(stories.iter().copied());
+    let mut command =
+        command.mut_subcommand("rehearse", |rehearse| rehearse.mut_arg("story", |story| story.value_parser(names)));
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, "defib", &mut script);
+    print_line(String::from_utf8_lossy(&script).trim_end());
+    // clap completes no arguments for fish.
+    if shell == Shell::Fish {
+        print_line(&format!(
+            "complete -c defib -n \"__fish_defib_using_subcommand rehearse\" -f -a \"{}\"",
+            stories.join(" ")
+        ));
+    }
+    CliExit::Success
+}

@@ -1,0 +1,195 @@
+//! `defib history`: reads the journal, whether or not the daemon is running.
+
+use std::io::IsTerminal as _;
+
+use defib_config::Config;
+use defib_journal::{IntentRow, JournalError, JournalReader, RecordFilter, RecordRow};
+use defib_presentation::report::line;
+use defib_system::wall_clock;
+use serde_json::Value;
+
+use super::{
+    CliExit, OutputFormat, print_error, print_json, print_line, print_wrapped, recorded_cluster, report_journal_error,
+};
+
+/// Row kinds without a text line. They do not count against `--limit`.
+const HIDDEN_KINDS: [&str; 4] = ["layers", "state", "delivered", "heirs"];
+/// Row kinds that record what defib did, on which node, and with which result.
+const ACTION_KINDS: [&str; 4] = ["decision", "outcome", "run", "harm"];
+/// The row kind that records a blocker appearing or clearing.
+const BLOCKER_KIND: &str = "hold";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib history --limit 50\n  \
+    defib history --actions     what defib changed, and how to undo it\n  \
+    defib history --row 1234    the row that a report cites as [#1234]\n  \
+    defib history --cluster prod --output json | jq '.intents'")]
+pub(super) struct HistoryArgs {
+    /// Only this cluster
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// At most so many lines, the newest
+    #[arg(short = 'n', long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+    /// Only what defib did, with the commands to undo it
+    #[arg(long)]
+    actions: bool,
+    /// Also show when a check blocked a playbook (JSON has these rows anyway, except with --actions)
+    #[arg(long)]
+    blocks: bool,
+    /// Only the row with this number, with everything that it says
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["cluster", "limit", "actions", "blocks"])]
+    row: Option<i64>,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+pub(super) fn main(args: &HistoryArgs, config: &Config) -> CliExit {
+    if let Some(seq) = args.row {
+        return print_row(seq, args.output, config);
+    }
+    let cluster = match args.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose() {
+        Ok(cluster) => cluster,
+        Err(exit) => return exit,
+    };
+    let result = JournalReader::open(&config.journal_dir)
+        .and_then(|reader| list_history(args, cluster.as_deref(), &reader, config));
+    result.unwrap_or_else(|error| report_journal_error(&error))
+}
+
+fn list_history(
+    args: &HistoryArgs,
+    cluster: Option<&str>,
+    reader: &JournalReader,
+    config: &Config,
+) -> Result<CliExit, JournalError> {
+    let limit = usize::try_from(args.limit).unwrap_or(usize::MAX);
+    let (kinds, excluded_kinds) = args.kind_filters();
+    let filter = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &excluded_kinds, ..RecordFilter::default() };
+    // Count first, so that rows the daemon adds meanwhile are not reported as omitted older rows.
+    let total = reader.count(&filter)?;
+    let mut records = reader.query_records(limit, &filter)?;
+    let intents = reader.intents(limit)?;
+    records.rows.reverse();
+    let damaged = [records.unreadable.describe("record", "seq"), intents.unreadable.describe("intent", "rowid")];
+    let damaged: Vec<String> = damaged.into_iter().flatten().collect();
+    if !damaged.is_empty() {
+        let journal = config.journal_dir.display();
+        print_error(&format!("defib: rows of the journal in {journal} were not understood: {}", damaged.join(", ")));
+    }
+    if args.output == OutputFormat::Json {
+        let renames = reader.renames()?;
+        let in_cluster = |intent: &&IntentRow| {
+            cluster.is_none_or(|name| name == renames.current_name(&intent.cluster, intent.reserved_at_ms))
+        };
+        let intents: Vec<_> = intents.rows.iter().rev().filter(in_cluster).map(intent_json).collect();
+        return Ok(print_json(&history_json(&records.rows, &intents, reader.is_model())));
+    }
+    if reader.is_model() {
+        print_line(defib_presentation::api::SIMULATION_NOTICE);
+    }
+    print_rows(&records.rows, config);
+    let shown = records.rows.len() as u64;
+    if total > shown + records.unreadable.count {
+        let actions = if args.actions { "" } else { ", `--actions` only what defib did" };
+        print_error(&format!(
+            "defib: these are the newest {shown} of {total} lines; `--limit {total}` shows all{actions}"
+        ));
+    }
+    let blocker_rows = reader.count(&RecordFilter { cluster, kinds: &[BLOCKER_KIND], ..RecordFilter::default() })?;
+    if blocker_rows > 0 && !args.blocks && !args.actions {
+        print_error("defib: blocked playbooks are hidden; `--blocks` shows them");
+    } else if total == 0 {
+        let subject = if args.actions { "no action" } else { "nothing" };
+        print_error(&match &args.cluster {
+            Some(name) => format!("defib: {subject} of {name} in the journal"),
+            None => format!("defib: the journal holds {subject} yet"),
+        });
+    }
+    Ok(CliExit::Success)
+}
+
+impl HistoryArgs {
+    /// Returns the row kinds to include (empty for all) and to exclude.
+    fn kind_filters(&self) -> (Vec<&'static str>, Vec<&'static str>) {
+        let mut included = Vec::new();
+        let mut excluded = Vec::new();
+        if self.actions {
+            included.extend(ACTION_KINDS);
+            if self.blocks {
+                included.push(BLOCKER_KIND);
+            }
+        } else if self.output == OutputFormat::Text {
+            excluded.extend(HIDDEN_KINDS);
+            if !self.blocks {
+                excluded.push(BLOCKER_KIND);
+            }
+        }
+        (included, excluded)
+    }
+}
+
+fn print_rows(rows: &[RecordRow], config: &Config) {
+    let is_terminal = std::io::stdout().is_terminal();
+    let mut day = String::new();
+    for row in rows {
+        let Some(line) = line::from_body(&row.body) else { continue };
+        let at = wall_clock::format_date_time(row.at_ms);
+        let (date, time) = at.split_once('T').unwrap_or((&at, ""));
+        if date != day {
+            print_line(&format!("{date} (UTC)"));
+            date.clone_into(&mut day);
+        }
+        let cluster = if config.clusters.len() > 1 { format!("{} ", row.cluster) } else { String::new() };
+        let line = format!("  {time} {cluster}{line}");
+        // Lines are not wrapped in a pipe, so that a search finds whole lines.
+        if is_terminal { print_wrapped([line].into_iter()) } else { print_line(&line) }
+    }
+}
+
+/// Prints one complete row, so that a report's citations can be verified.
+fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
+    let read = || {
+        let reader = JournalReader::open(&config.journal_dir)?;
+        Ok::<_, JournalError>((reader.record(seq)?, reader.is_model()))
+    };
+    let (page, model) = match read() {
+        Ok(read) => read,
+        Err(error) => return report_journal_error(&error),
+    };
+    let Some(row) = page.rows.first() else {
+        let journal = config.journal_dir.display();
+        print_error(&match page.unreadable.count {
+            0 => format!("defib: the journal in {journal} has no row {seq}: `defib history` shows the newest"),
+            _ => format!("defib: row {seq} of the journal in {journal} is damaged: `defib history` shows the others"),
+        });
+        return CliExit::UsageError;
+    };
+    if output == OutputFormat::Json {
+        return print_json(&history_json(&page.rows, &[], model));
+    }
+    if model {
+        print_line(defib_presentation::api::SIMULATION_NOTICE);
+    }
+    let line = match line::from_body(&row.body) {
+        Some(line) => line.to_string(),
+        None => row.kind.clone(),
+    };
+    print_line(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_date_time(row.at_ms), row.cluster));
+    print_json(&row.json)
+}
+
+fn history_json(records: &[RecordRow], intents: &[Value], model: bool) -> Value {
+    serde_json::json!({ "version": defib_presentation::api::API_VERSION, "model": model, "records": records, "intents": intents })
+}
+
+fn intent_json(intent: &IntentRow) -> Value {
+    serde_json::json!({
+        "step": intent.step, "run": intent.run, "incident": intent.incident, "cluster": intent.cluster,
+        "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.class,
+        "reserved_at_ms": intent.reserved_at_ms, "outcome": intent.outcome.map(defib_journal::IntentOutcome::name),
+        "detail": intent.detail, "ended_at_ms": intent.ended_at_ms,
+    })
+}

@@ -1,0 +1,127 @@
+//! Looks up an incident and its journal rows, for `report` and `evidence`.
+
+use defib_config::Config;
+use defib_journal::{JournalReader, RecordRow, UnreadableRows};
+use defib_presentation::report::incidents;
+use defib_presentation::report::incidents::{IncidentEntry, IncidentRecords, MAX_ROWS};
+
+use super::{CliExit, print_error, recorded_cluster, report_journal_error};
+
+const MAX_LISTED_INCIDENTS: usize = 8;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct IncidentSelector {
+    /// The incident, such as I-1 (default: the newest outage; without one, the newest incident)
+    #[arg(value_name = "INCIDENT")]
+    incident: Option<String>,
+    /// The cluster, where several have such an incident
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+}
+
+/// An incident with its journal rows.
+pub(super) struct LoadedIncident {
+    pub(super) cluster: String,
+    /// The names that the cluster had during the incident.
+    pub(super) stored_names: Vec<String>,
+    pub(super) id: String,
+    /// The time of its first row, Unix milliseconds.
+    pub(super) opened_ms: i64,
+    /// Rows of the cluster and of the daemon itself, oldest first: all rows from one hour before the incident, and only
+    /// findings before that.
+    pub(super) rows: Vec<RecordRow>,
+    /// The rows that could not be read.
+    pub(super) damaged: UnreadableRows,
+    /// Whether the journal comes from a simulated cluster.
+    pub(super) is_model: bool,
+}
+
+impl IncidentSelector {
+    /// Finds the incident and reads its rows. Reports an error if there is none, or more than one.
+    pub(super) fn load(&self, config: &Config) -> Result<LoadedIncident, CliExit> {
+        let cluster = self.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose()?;
+        let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
+        let node_count =
+            |name: &str| config.clusters.iter().find(|entry| entry.name == name).map(|entry| entry.nodes.len());
+        let (known, damaged) = incidents::list_incidents(&reader, cluster.as_deref(), node_count)
+            .map_err(|error| report_journal_error(&error))?;
+        let incident = self.select(&known, &damaged, config)?;
+        let IncidentRecords { rows, damaged, truncated } =
+            incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
+        if truncated {
+            print_error(&format!(
+                "defib: {} has more than {MAX_ROWS} rows in the journal; the oldest are left out",
+                incident.id
+            ));
+        }
+        let IncidentEntry { cluster, stored_names, id, first_ms, .. } = incident.clone();
+        Ok(LoadedIncident {
+            cluster,
+            stored_names,
+            id,
+            opened_ms: first_ms,
+            rows,
+            damaged,
+            is_model: reader.is_model(),
+        })
+    }
+
+    /// Selects the incident that the arguments name. `known` is sorted newest first.
+    fn select<'a>(
+        &self,
+        known: &'a [IncidentEntry],
+        damaged: &UnreadableRows,
+        config: &Config,
+    ) -> Result<&'a IncidentEntry, CliExit> {
+        let journal = config.journal_dir.display();
+        let damage_note = match damaged.describe("record", "seq") {
+            Some(rows) => format!("; damaged rows may have told of one: {rows}"),
+            None => String::new(),
+        };
+        let Some(newest) = known.iter().find(|incident| incident.outage).or(known.first()) else {
+            print_error(&format!(
+                "defib: the journal in {journal} has no incident{damage_note}; `defib history` shows what it has"
+            ));
+            return Err(CliExit::Unknown);
+        };
+        let multi_cluster = known.iter().any(|incident| incident.cluster != newest.cluster);
+        let label = |incident: &IncidentEntry| {
+            if multi_cluster { format!("{} of {}", incident.id, incident.cluster) } else { incident.id.clone() }
+        };
+        let label_list = |incidents: &[IncidentEntry]| {
+            incidents.iter().take(MAX_LISTED_INCIDENTS).map(label).collect::<Vec<_>>().join(", ")
+        };
+        let Some(requested) = &self.incident else {
+            let others: Vec<IncidentEntry> =
+                known.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
+            if !others.is_empty() {
+                let kind = if newest.outage { "outage" } else { "incident" };
+                let id = &newest.id;
+                let cluster = &newest.cluster;
+                let others = label_list(&others);
+                print_error(&format!("defib: {id} of {cluster} is the newest {kind}; there are also {others}"));
+            }
+            return Ok(newest);
+        };
+        let matching: Vec<&IncidentEntry> =
+            known.iter().filter(|incident| incident.id.eq_ignore_ascii_case(requested)).collect();
+        match matching.as_slice() {
+            &[incident] => Ok(incident),
+            [] => {
+                let others = format!("the newest are {}", label_list(known));
+                print_error(&format!(
+                    "defib: the journal in {journal} has no incident {requested}; {others}{damage_note}"
+                ));
+                Err(CliExit::UsageError)
+            }
+            ambiguous => {
+                let clusters: Vec<&str> = ambiguous.iter().map(|incident| incident.cluster.as_str()).collect();
+                let clusters = clusters.join(", ");
+                print_error(&format!(
+                    "defib: several clusters have an incident {requested}; name one with --cluster: {clusters}"
+                ));
+                Err(CliExit::UsageError)
+            }
+        }
+    }
+}

@@ -1,0 +1,444 @@
+//! `defib init`: generates a working configuration from a talosconfig, with comments on optional settings.
+//!
+//! A talosconfig's endpoints are the control plane; its `nodes` are only the most recently targeted machines. All
+//! endpoints are queried concurrently for the etcd members, using the talosconfig's credential (read access is enough).
+//! These members become the nodes. If no endpoint responds within [`DISCOVERY_TIMEOUT`], the endpoints become the
+//! nodes, with names that are marked as guesses. A single endpoint with several `nodes` is only a gateway, so the
+//! `nodes` are used instead. Every omitted machine is reported.
+//!
+//! See [`template`] for rendering the file and [`vip`] for VIP detection.
+
+mod kube_context;
+mod template;
+mod vip;
+
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, Write};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use defib_clusters::client::credential::ConfigFileCredential;
+use defib_clusters::client::credential_cache::CredentialCache;
+use defib_clusters::client::talos as machine;
+use defib_clusters::client::talos::{TalosEndpoint, read_summary};
+use defib_config::{KubeconfigUser, TalosCredential};
+use defib_engine::observation::EtcdMembers;
+use defib_formats::yaml::YamlErrors;
+use kube_context::SelectedKubeContext;
+use template::{ConfigDraft, KubeApiAccess};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use super::{CliExit, build_runtime, format_error_chain, print_error, print_line};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib init                                 with the talosconfig of talosctl\n  \
+    defib init --talosconfig FILE              with another one\n  \
+    defib init --kubeconfig admin.kubeconfig   watch the API servers too\n  \
+    defib init --endpoint 192.0.2.1            ask this control-plane node\n  \
+    defib init --context prod --output -       print it\n  \
+    defib init --offline                       ask nobody\n\n\
+    The VIP is where the cluster's kubeconfig leads (--kubeconfig, KUBECONFIG or ~/.kube/config), or else the one \
+    extra address that a node has. A proxy or a tunnel is no VIP. \
+    The credential in a kubeconfig is used only with --kubeconfig.\n\n\
+    Without Talos, as on kubeadm, write defib.yaml by hand. This is enough to begin:\n  \
+    clusters:\n    \
+      - name: prod\n      \
+        nodes: [{ name: cp1, address: 192.0.2.1 }]\n\n\
+    Exit codes: 0 written, 2 misuse")]
+pub(super) struct InitArgs {
+    /// A talosconfig, as `talosctl` writes it; else the one in TALOSCONFIG, else ~/.talos/config
+    #[arg(long, value_name = "FILE")]
+    talosconfig: Option<PathBuf>,
+    /// Which of its contexts; its current one where none is named
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+    /// A control-plane node to ask instead of the talosconfig's endpoints; may be given several times
+    #[arg(short, long = "endpoint", value_name = "ADDRESS")]
+    endpoints: Vec<String>,
+    /// A kubeconfig whose user has a client certificate; the context with the cluster's name is taken, else its
+    /// current one
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Where the configuration is written; `-` prints it
+    #[arg(short, long, value_name = "FILE", default_value = super::DEFAULT_CONFIG)]
+    output: PathBuf,
+    /// Write over a file that is there
+    #[arg(long)]
+    force: bool,
+    /// Ask no node and no name server: take only what the files say
+    #[arg(long)]
+    offline: bool,
+}
+
+/// The JSON Schema written next to the configuration, for editor completion and validation.
+const SCHEMA_FILE: &str = "defib.schema.json";
+const MAX_NODES: usize = 9;
+/// Shared by all endpoint queries.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct DiscoveredNode {
+    name: String,
+    address: IpAddr,
+}
+
+#[derive(Debug)]
+struct DiscoveredControlPlane {
+    nodes: Vec<DiscoveredNode>,
+    talos_port: u16,
+    /// The endpoint that listed the nodes. `None` if no endpoint responded and the names are guesses.
+    reported_by: Option<SocketAddr>,
+    /// Machines that the talosconfig names and that may be missing from `nodes`.
+    omitted: Vec<String>,
+}
+
+impl DiscoveredControlPlane {
+    /// Omits the nodes beyond [`MAX_NODES`].
+    fn truncate_to_limit(mut self) -> DiscoveredControlPlane {
+        let excess = self.nodes.split_off(self.nodes.len().min(MAX_NODES));
+        self.omitted.extend(excess.iter().map(|node| node.address.to_string()));
+        self
+    }
+}
+
+pub(super) fn main(args: &InitArgs) -> CliExit {
+    match build_draft(args) {
+        Ok(draft) => write_config(args, &draft),
+        Err(reason) => {
+            print_error(&format!("defib: {reason}"));
+            CliExit::UsageError
+        }
+    }
+}
+
+/// Resolves a path relative to the user's home directory.
+fn home_path(file: &str) -> Option<PathBuf> {
+    std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| Path::new(&home).join(file))
+}
+
+/// The talosconfig that `talosctl` would read.
+fn default_talosconfig() -> Result<PathBuf, String> {
+    let from_env = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
+    let file = from_env.or_else(|| home_path(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
+    let file = file.ok_or(
+        "no talosconfig: TALOSCONFIG is not set, and there is no ~/.talos/config. Name one with --talosconfig FILE. \
+         Without Talos, see: defib help init",
+    )?;
+    print_error(&format!("defib: the talosconfig is {}", file.display()));
+    Ok(file)
+}
+
+fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
+    let talosconfig = match &args.talosconfig {
+        Some(file) => file.clone(),
+        None => default_talosconfig()?,
+    };
+    let summary = read_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;
+    let endpoints = if args.endpoints.is_empty() { &summary.endpoints } else { &args.endpoints };
+    let nodes = if args.endpoints.is_empty() { summary.nodes.as_slice() } else { &[] };
+    if endpoints.is_empty() {
+        return Err(format!(
+            "the context {} names no endpoint: name a control-plane node with --endpoint ADDRESS",
+            summary.context
+        ));
+    }
+    let runtime = build_runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
+    let talos = TalosCredential { talosconfig, context: Some(summary.context.clone()) };
+    let kubeconfig = args.kubeconfig.as_deref().map(|file| (file, kube_context::read_context(file, &summary.context)));
+    let server = match &kubeconfig {
+        Some((_, context)) => context.as_ref().ok().and_then(SelectedKubeContext::direct_server),
+        None => kube_context::from_default_kubeconfigs(&summary.context).and_then(|context| context.direct_server()),
+    };
+    let discovered = runtime.block_on(async {
+        let plane = discover_control_plane(endpoints, nodes, &talos, args.offline).await?.truncate_to_limit();
+        Ok::<_, String>((vip::detect_vip(server.as_ref(), &plane, &talos, args.offline).await, plane))
+    });
+    // A thread may still be blocked in a DNS lookup.
+    runtime.shutdown_background();
+    let (vip, plane) = discovered?;
+    if let Some(vip) = &vip {
+        print_error(&format!("defib: the VIP is {}: {}", vip.address, vip.reason));
+    }
+    if !plane.omitted.is_empty() {
+        let names = plane.omitted.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
+        print_error(&format!("defib: left out: {names}. Add each control-plane node under `nodes`, with its address"));
+    }
+    let api = kubeconfig.map(|(file, context)| api_access(file, context)).transpose();
+    let api = api.unwrap_or_else(|reason| {
+        print_error(&format!("defib: the API servers are left out: {reason}"));
+        None
+    });
+    // Do not pin a sole context: its name contains the role, and a talosconfig for another role may replace the file.
+    // Pin one of several, because talosctl may change the current context.
+    let context_name = match &args.context {
+        Some(name) => Some(name.clone()),
+        None if summary.is_only_context => None,
+        None => Some(summary.context.clone()),
+    };
+    let talos = TalosCredential { context: context_name, ..talos };
+    Ok(ConfigDraft {
+        cluster: summary.context,
+        talos,
+        control_plane: plane,
+        vip,
+        api,
+        config_dir: output_dir(&args.output),
+    })
+}
+
+/// Discovers the control plane through `endpoints`, or guesses it from the talosconfig.
+async fn discover_control_plane(
+    endpoints: &[String],
+    nodes: &[String],
+    talos: &TalosCredential,
+    offline: bool,
+) -> Result<DiscoveredControlPlane, String> {
+    let deadline = Instant::now() + DISCOVERY_TIMEOUT;
+    let ((endpoint_addrs, unresolved), (node_addrs, unresolved_nodes)) =
+        tokio::join!(resolve_endpoints(endpoints, offline, deadline), resolve_endpoints(nodes, offline, deadline));
+    if !offline && !endpoint_addrs.is_empty() {
+        match query_members(&endpoint_addrs, talos, deadline).await {
+            Ok(plane) => return Ok(plane),
+            Err(reason) => print_error(&format!("defib: the nodes' names are guesses: {reason}")),
+        }
+    }
+    if endpoints.len() == 1 && nodes.len() > 1 && !node_addrs.is_empty() {
+        print_error(
+            "defib: the talosconfig has one endpoint, so its `nodes` are written: remove the workers among them",
+        );
+        return Ok(guess_control_plane(&node_addrs, unresolved_nodes));
+    }
+    if endpoint_addrs.is_empty() {
+        let names = unresolved.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
+        return Err(format!("no address is known for {names}: name a control-plane node with --endpoint ADDRESS"));
+    }
+    let extra_ips =
+        node_addrs.iter().map(SocketAddr::ip).filter(|ip| !endpoint_addrs.iter().any(|endpoint| endpoint.ip() == *ip));
+    let unresolved_nodes: Vec<String> =
+        unresolved_nodes.into_iter().filter(|name| !unresolved.contains(name)).collect();
+    Ok(guess_control_plane(
+        &endpoint_addrs,
+        unresolved.into_iter().chain(unresolved_nodes).chain(extra_ips.map(|ip| ip.to_string())).collect(),
+    ))
+}
+
+/// Returns the absolute directory of the output file, or an empty path for stdout.
+fn output_dir(output: &Path) -> PathBuf {
+    if output == Path::new("-") {
+        return PathBuf::new();
+    }
+    let Ok(absolute) = std::path::absolute(output) else { return PathBuf::new() };
+    absolute.parent().map(Path::to_owned).unwrap_or_default()
+}
+
+/// Returns the deduplicated endpoint addresses and the names that could not be resolved.
+async fn resolve_endpoints(endpoints: &[String], offline: bool, deadline: Instant) -> (Vec<SocketAddr>, Vec<String>) {
+    let mut addresses = Vec::new();
+    let mut unresolved = Vec::new();
+    for text in endpoints {
+        let Some(endpoint) = TalosEndpoint::parse(text) else {
+            unresolved.push(text.clone());
+            continue;
+        };
+        let resolved: Vec<SocketAddr> = match endpoint.address() {
+            Some(address) => vec![SocketAddr::new(address, endpoint.port)],
+            None if offline => Vec::new(),
+            None => {
+                let lookup = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port));
+                match timeout_at(deadline, lookup).await {
+                    Ok(Ok(found)) => found.collect(),
+                    _ => Vec::new(),
+                }
+            }
+        };
+        if resolved.is_empty() {
+            unresolved.push(endpoint.host.clone());
+        }
+        for address in resolved {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+    }
+    (addresses, unresolved)
+}
+
+/// Returns the control plane from the first endpoint that responds, or every endpoint's error.
+async fn query_members(
+    addresses: &[SocketAddr],
+    talos: &TalosCredential,
+    deadline: Instant,
+) -> Result<DiscoveredControlPlane, String> {
+    let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
+    let mut queries = JoinSet::new();
+    for &address in addresses {
+        let machine = machine::TalosClient::new(Arc::clone(&credential), address);
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        queries.spawn(async move { (address, timeout_at(deadline, machine.etcd_members(remaining)).await) });
+    }
+    let mut errors = Vec::new();
+    while let Some(result) = queries.join_next().await {
+        match result {
+            Ok((address, Ok(Ok(list)))) => match nodes_from_members(&list) {
+                Some(nodes) => {
+                    // A forwarded port is only valid at the address that forwards it.
+                    let is_member = nodes.iter().any(|node| node.address == address.ip());
+                    let port = if is_member { address.port() } else { machine::TALOS_API_PORT };
+                    return Ok(DiscoveredControlPlane {
+                        nodes,
+                        talos_port: port,
+                        reported_by: Some(address),
+                        omitted: Vec::new(),
+                    });
+                }
+                None => errors.push(format!("{address} names members without addresses")),
+            },
+            Ok((address, Ok(Err(error)))) => errors.push(format!("{address}: {error}")),
+            Ok((address, Err(_))) => {
+                errors.push(format!("{address}: no answer within {} s", DISCOVERY_TIMEOUT.as_secs()))
+            }
+            Err(_) => {}
+        }
+    }
+    errors.sort();
+    Err(errors.join("; "))
+}
+
+/// Converts etcd members to nodes at their peer addresses. `None` if a member has no name or address.
+fn nodes_from_members(list: &EtcdMembers) -> Option<Vec<DiscoveredNode>> {
+    let parse_host = |url: &String| {
+        let host = url.split_once("://")?.1.rsplit_once(':')?.0;
+        host.trim_matches(['[', ']']).parse::<IpAddr>().ok().map(|address| address.to_canonical())
+    };
+    let mut nodes = Vec::new();
+    for member in &list.members {
+        let address = member.peer_urls.iter().chain(&member.client_urls).find_map(parse_host)?;
+        if member.name.is_empty() {
+            return None;
+        }
+        nodes.push(DiscoveredNode { name: member.name.clone(), address });
+    }
+    if nodes.is_empty() {
+        return None;
+    }
+    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    Some(nodes)
+}
+
+/// Builds a control plane from addresses, with generated node names.
+fn guess_control_plane(addresses: &[SocketAddr], omitted: Vec<String>) -> DiscoveredControlPlane {
+    let mut nodes: Vec<DiscoveredNode> = Vec::new();
+    for address in addresses {
+        if !nodes.iter().any(|known| known.address == address.ip()) {
+            nodes.push(DiscoveredNode { name: format!("cp{}", nodes.len() + 1), address: address.ip() });
+        }
+    }
+    let port = addresses.first().map_or(machine::TALOS_API_PORT, SocketAddr::port);
+    if let Some(mismatch) = addresses.iter().find(|address| address.port() != port) {
+        print_error(&format!(
+            "defib: the endpoints have different ports, and a cluster has one: {port} is written, and {mismatch} is not asked there"
+        ));
+    }
+    DiscoveredControlPlane { nodes, talos_port: port, reported_by: None, omitted }
+}
+
+/// Returns the user and server of a kubeconfig context, or the reason why defib cannot use it.
+fn api_access(file: &Path, context: Result<SelectedKubeContext, YamlErrors>) -> Result<KubeApiAccess, String> {
+    let SelectedKubeContext { name, server, .. } = context
+        .map_err(|problems| format_error_chain(&defib_clusters::client::credential::CredentialError::from(problems)))?;
+    let user = KubeconfigUser { kubeconfig: file.to_owned(), context: Some(name) };
+    match ConfigFileCredential::from_kubeconfig(&user).errors().first() {
+        Some(fault) => Err(format_error_chain(fault)),
+        None => Ok(KubeApiAccess { user, server: server.ok().flatten() }),
+    }
+}
+
+fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
+    let text = draft.render();
+    if args.output == Path::new("-") {
+        print_line(text.trim_end());
+        return CliExit::Success;
+    }
+    let output = args.output.display();
+    let schema = args.output.with_file_name(SCHEMA_FILE);
+    let text = format!("# yaml-language-server: $schema={SCHEMA_FILE}\n{text}");
+    match write_atomically(&args.output, &text, args.force) {
+        Ok(()) => {
+            let hint = if draft.control_plane.reported_by.is_some() { "" } else { "correct the nodes' names, then: " };
+            print_line(&format!("wrote {output}; {hint}defib check --config {output}"));
+        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            print_error(&format!("defib: {output} is there already; name another with --output, or say --force"));
+            return CliExit::UsageError;
+        }
+        Err(error) => {
+            print_error(&format!("defib: cannot write {output}: {error}"));
+            return CliExit::UsageError;
+        }
+    }
+    // An existing schema is always replaced: it is generated and never edited.
+    if let Err(error) = write_atomically(&schema, &format!("{:#}\n", defib_config::config_schema()), true) {
+        print_error(&format!("defib: editors do without {}: {error}", schema.display()));
+    }
+    CliExit::Success
+}
+
+/// Writes the whole file or nothing. On a full disk no partial file remains, and an existing file is preserved.
+fn write_atomically(file: &Path, text: &str, overwrite: bool) -> std::io::Result<()> {
+    // Mode 0644: the file contains no secret, and the daemon may run as another user.
+    let write = |path: &Path| {
+        let mut handle = OpenOptions::new().write(true).create_new(true).mode(0o644).open(path)?;
+        let result = handle.write_all(text.as_bytes()).and_then(|()| handle.sync_all());
+        result.inspect_err(|_| drop(std::fs::remove_file(path)))
+    };
+    match file.symlink_metadata() {
+        Ok(metadata) if overwrite && metadata.is_file() => {
+            let temp_path = file.with_file_name(format!(".defib-init-{}", std::process::id()));
+            write(&temp_path)?;
+            std::fs::rename(&temp_path, file).inspect_err(|_| drop(std::fs::remove_file(&temp_path)))
+        }
+        // A symlink or a terminal is written to, not replaced.
+        Ok(_) if overwrite => OpenOptions::new().write(true).truncate(true).open(file)?.write_all(text.as_bytes()),
+        _ => write(file),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::observation::EtcdMember;
+
+    use super::*;
+
+    #[test]
+    fn converts_members_to_nodes_unless_one_never_started() {
+        let member = |name: &str, url: &str| EtcdMember {
+            name: name.to_owned(),
+            peer_urls: vec![url.to_owned()],
+            ..EtcdMember::default()
+        };
+        let to_nodes = |members: &[EtcdMember]| {
+            super::nodes_from_members(&EtcdMembers { members: members.to_vec(), ..EtcdMembers::default() })
+        };
+        let (cp2, cp1) = (member("cp2", "https://192.0.2.2:2380"), member("cp1", "https://[2001:db8::1]:2380"));
+        let nodes = to_nodes(&[cp2.clone(), cp1.clone()]).unwrap();
+        let summaries: Vec<_> = nodes.iter().map(|node| format!("{} {}", node.name, node.address)).collect();
+        assert_eq!(summaries, ["cp1 2001:db8::1", "cp2 192.0.2.2"]);
+        assert_eq!(to_nodes(&[cp2, member("", "https://192.0.2.3:2380")]), None);
+        assert_eq!(to_nodes(&[]), None);
+    }
+
+    #[tokio::test]
+    async fn resolves_host_names_unless_offline() {
+        let endpoints = ["localhost", "127.0.0.1", "127.0.0.1:50000"].map(str::to_owned);
+        let deadline = Instant::now() + DISCOVERY_TIMEOUT;
+        let (resolved, unresolved) = resolve_endpoints(&endpoints, false, deadline).await;
+        assert!(resolved.contains(&"127.0.0.1:50000".parse().unwrap()) && unresolved.is_empty(), "{resolved:?}");
+        let (resolved, unresolved) = resolve_endpoints(&endpoints, true, deadline).await;
+        assert_eq!((resolved.len(), unresolved), (1, vec!["localhost".to_owned()]));
+    }
+}

@@ -1,0 +1,252 @@
+//! `defib logs`: prints the log lines that machines have sent to defib. Reads the files next to the journal, so it
+//! needs no running daemon.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, Write};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use defib_clusters::logs::{LogDirectory, LogLine, LogStream, NodeLog};
+use defib_config::{ClusterConfig, Config};
+use defib_engine::time::{HumanDuration, UnixMs};
+use defib_formats::sanitize::escape_invisible;
+use defib_formats::yaml::suggest_or_list;
+use defib_presentation::api::API_VERSION;
+use defib_system::clock::Clock;
+use defib_system::wall_clock;
+use serde::Serialize;
+
+use super::{
+    CliExit, OutputFormat, output, parse_duration, print_error, print_json, print_line, require_cluster,
+    self_invocation,
+};
+
+/// How often `--follow` looks for new lines.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+/// How far back `--follow` starts without `--since`.
+const FOLLOW_BACKLOG: Duration = Duration::from_secs(60);
+/// Only the most recent senders are listed.
+const MAX_UNKNOWN_SENDERS: usize = 32;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib logs                 who sends, and when the last line came\n  \
+    defib logs cp1 --since 10m --grep oom\n  \
+    defib logs cp1 --follow\n\n\
+    Exit codes: 0 done, 2 misuse, or no such node, 4 no line came from it, or the lines cannot be read")]
+pub(super) struct LogsArgs {
+    /// A node, or the address of a sender; without it, all senders are listed
+    #[arg(value_name = "NODE")]
+    node: Option<String>,
+    /// Only this cluster
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Only the lines that came within this time, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "node")]
+    since: Option<Duration>,
+    /// Only the lines that contain this text, in capitals or not
+    #[arg(long, value_name = "TEXT", requires = "node")]
+    grep: Option<String>,
+    /// Go on with new lines as they come; without --since, begin a minute ago
+    #[arg(short, long, requires = "node")]
+    follow: bool,
+    /// How to write the result; with a node, json is one object for each line
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+/// A node, or an address that belongs to no node.
+#[derive(Debug, Serialize)]
+struct LogSender {
+    /// Null for an unknown sender.
+    cluster: Option<String>,
+    /// The node's name, or the unknown sender's address.
+    name: String,
+    /// Arrival time of the last line, Unix milliseconds. Null if defib has no line from this sender.
+    last_ms: Option<i64>,
+    #[serde(skip)]
+    log: NodeLog,
+    /// An unknown sender shares its log with others.
+    #[serde(skip)]
+    address: Option<IpAddr>,
+}
+
+pub(super) fn main(args: &LogsArgs, config: &Config) -> CliExit {
+    if let Some(name) = args.cluster.as_deref()
+        && let Err(exit) = require_cluster(name, config)
+    {
+        return exit;
+    }
+    let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
+    if config.logs.is_none() {
+        let file = config.file.display();
+        print_error(&format!(
+            "defib: defib receives no logs. Add `logs: {{ listen: ADDRESS:6050 }}` to {file}, with an address of this \
+             host that the nodes reach, and restart defib"
+        ));
+        if !log_dir.as_ref().exists() {
+            return CliExit::UsageError;
+        }
+    }
+    run_logs(args, config, &log_dir).unwrap_or_else(|error| {
+        print_error(&format!("defib: cannot read {}: {error}", log_dir.as_ref().display()));
+        CliExit::Unknown
+    })
+}
+
+fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Result<CliExit> {
+    let is_selected = |cluster: &&ClusterConfig| args.cluster.as_ref().is_none_or(|name| *name == cluster.name);
+    let clusters: Vec<&ClusterConfig> = config.clusters.iter().filter(is_selected).collect();
+    let mut senders = node_senders(&clusters, log_dir)?;
+    let now = Clock::start().now().wall;
+    if config.logs.is_some() && log_dir.receiving_since_ms()?.is_none() {
+        let command_prefix = self_invocation(config);
+        print_error(&format!(
+            "defib: no daemon receives logs now, so no new lines come. See `{command_prefix} status`"
+        ));
+    }
+    let Some(name) = &args.node else {
+        senders.extend(unknown_senders(log_dir, None)?);
+        return Ok(print_senders(&senders, args.output, now));
+    };
+    let mut name = name.as_str();
+    if let Ok(address) = name.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        match clusters.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.address == address) {
+            Some(node) => name = &node.name,
+            None => {
+                let Some(sender) = unknown_senders(log_dir, Some(address))?.pop() else {
+                    let command_prefix = self_invocation(config);
+                    print_error(&format!(
+                        "defib: no unknown sender has {address}. `{command_prefix} logs` lists all senders"
+                    ));
+                    return Ok(CliExit::Unknown);
+                };
+                return print_lines(&sender, args, config, now);
+            }
+        }
+    }
+    match senders.iter().filter(|sender| sender.name == name).collect::<Vec<_>>().as_slice() {
+        [sender] => return print_lines(sender, args, config, now),
+        [] => {
+            let names: Vec<&str> = senders.iter().map(|sender| sender.name.as_str()).collect();
+            print_error(&format!("defib: no node {name}; {}", suggest_or_list(name, &names, "there are")));
+        }
+        ambiguous => {
+            let clusters: Vec<&str> = ambiguous.iter().filter_map(|sender| sender.cluster.as_deref()).collect();
+            let clusters = clusters.join(", ");
+            print_error(&format!("defib: several clusters have a node {name}; name one with --cluster: {clusters}"));
+        }
+    }
+    Ok(CliExit::UsageError)
+}
+
+/// Returns the configured nodes, and all other nodes that have log lines.
+fn node_senders(clusters: &[&ClusterConfig], log_dir: &LogDirectory) -> io::Result<Vec<LogSender>> {
+    let mut senders = Vec::new();
+    for cluster in clusters {
+        let configured =
+            cluster.nodes.iter().map(|node| (node.name.clone(), log_dir.node_log(&cluster.name, &node.name)));
+        let configured: Vec<(String, NodeLog)> = configured.collect();
+        let mut unconfigured = log_dir.list_node_logs(&cluster.name)?;
+        unconfigured.retain(|(_, log)| configured.iter().all(|(_, known)| known != log));
+        for (name, log) in configured.into_iter().chain(unconfigured) {
+            let cluster = Some(cluster.name.clone());
+            let last_ms = log.last_received_ms()?;
+            senders.push(LogSender { cluster, name, last_ms, log, address: None });
+        }
+    }
+    Ok(senders)
+}
+
+/// Returns the unknown senders, newest first, or only the one with the given address.
+fn unknown_senders(log_dir: &LogDirectory, filter: Option<IpAddr>) -> io::Result<Vec<LogSender>> {
+    let mut last_seen = BTreeMap::new();
+    for line in log_dir.unknown_senders_log().read_all() {
+        let line = line?;
+        if filter.is_none_or(|filter| filter == line.from) {
+            last_seen.insert(line.from, line.received_ms);
+        }
+    }
+    let sender = |(address, at_ms): (IpAddr, i64)| LogSender {
+        cluster: None,
+        name: address.to_string(),
+        last_ms: Some(at_ms),
+        log: log_dir.unknown_senders_log(),
+        address: Some(address),
+    };
+    let mut senders: Vec<LogSender> = last_seen.into_iter().map(sender).collect();
+    senders.sort_by_key(|sender| std::cmp::Reverse(sender.last_ms));
+    senders.truncate(MAX_UNKNOWN_SENDERS);
+    Ok(senders)
+}
+
+fn print_senders(senders: &[LogSender], output: OutputFormat, now: UnixMs) -> CliExit {
+    if output == OutputFormat::Json {
+        return print_json(&serde_json::json!({ "version": API_VERSION, "senders": senders }));
+    }
+    let mut rows = vec![["SENDER", "CLUSTER", "LAST LINE"].map(str::to_owned)];
+    for sender in senders {
+        let last = match sender.last_ms {
+            Some(last_ms) => format_time_ago(last_ms, now),
+            None => "none".to_owned(),
+        };
+        rows.push([sender.name.clone(), sender.cluster.clone().unwrap_or_else(|| "(unknown)".to_owned()), last]);
+    }
+    let [name_width, cluster_width] =
+        [0, 1].map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
+    for [name, cluster, last] in &rows {
+        print_line(&format!("{name:name_width$}  {cluster:cluster_width$}  {last}"));
+    }
+    CliExit::Success
+}
+
+/// `2026-12-22T10:13:19Z, 3m20s ago`.
+fn format_time_ago(at_ms: i64, now: UnixMs) -> String {
+    format!("{}, {} ago", wall_clock::format_date_time(at_ms), HumanDuration(now.since(UnixMs(at_ms))))
+}
+
+fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs) -> io::Result<CliExit> {
+    let name = &sender.name;
+    let last_line_note = match sender.last_ms {
+        Some(last_ms) => format!("the last line of {name} came at {}", format_time_ago(last_ms, now)),
+        None => format!("defib has no line of {name}. `{} audit` prints the patch for Talos", self_invocation(config)),
+    };
+    if args.follow {
+        print_error(&format!("defib: {last_line_note}"));
+    }
+    let since = match args.since {
+        None if args.follow => Some(FOLLOW_BACKLOG),
+        since => since,
+    };
+    let mut lines = sender.log.read_since(&LogStream::ALL, since.map_or(i64::MIN, |since| now.before(since).0));
+    let grep = args.grep.as_deref().unwrap_or_default();
+    let is_selected =
+        |line: &LogLine| sender.address.is_none_or(|address| address == line.from) && line.contains_ignore_case(grep);
+    let mut stdout = BufWriter::new(io::stdout());
+    let mut found = false;
+    let written = loop {
+        let written = match lines.next().transpose()? {
+            Some(line) if is_selected(&line) => {
+                found = true;
+                let text = match args.output {
+                    OutputFormat::Json => serde_json::to_string(&line).unwrap_or_default(),
+                    OutputFormat::Text => line.to_string(),
+                };
+                writeln!(stdout, "{}", escape_invisible(&text))
+            }
+            Some(_) => Ok(()),
+            None if args.follow => stdout.flush().map(|()| std::thread::sleep(FOLLOW_INTERVAL)),
+            None => break stdout.flush(),
+        };
+        // A closed pipe also ends `--follow`.
+        if written.is_err() {
+            break written;
+        }
+    };
+    output::record_write_result(written);
+    if !args.follow {
+        let prefix = if found || sender.last_ms.is_none() { "" } else { "no line fits; " };
+        print_error(&format!("defib: {prefix}{last_line_note}"));
+    }
+    Ok(if found || sender.last_ms.is_some() { CliExit::Success } else { CliExit::Unknown })
+}

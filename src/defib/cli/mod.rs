@@ -1,0 +1,538 @@
+//! The command line: arguments → a command → an exit code. Each command has its own file.
+
+mod audit;
+mod call;
+mod check;
+mod command;
+mod config;
+mod credentials;
+mod evidence;
+mod exit;
+mod explain;
+mod help;
+mod history;
+mod incident;
+mod init;
+mod logs;
+mod notify;
+mod output;
+mod playbook;
+mod recover;
+mod rehearse;
+mod replay;
+mod report;
+mod run;
+mod snapshot;
+mod status;
+mod top;
+
+use std::path::{Path, PathBuf};
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use defib_config::{ClusterConfig, Config, load_config_lenient, playbook as playbooks};
+use defib_engine::playbook::Playbook;
+use defib_formats::sanitize::{SingleLineWriter, format_error_chain};
+use defib_formats::yaml::{YamlErrors, suggest_or_list};
+use defib_journal::{JournalError, JournalReader};
+use defib_presentation::report::{COLUMNS, wrap};
+pub use exit::CliExit;
+use output::{print_error, print_line, print_sentence, print_styled};
+pub use status::render_status;
+
+use crate::compose;
+
+const DEFAULT_CONFIG: &str = "defib.yaml";
+/// The service's configuration, used if the current directory has none.
+const SYSTEM_CONFIG: &str = "/etc/defib/defib.yaml";
+/// The environment variable that names a configuration file.
+const CONFIG_ENV_VAR: &str = "DEFIB_CONFIG";
+/// Reading the configuration and its files takes milliseconds. After this time a message says what is being read.
+const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// Watches Kubernetes control planes from outside, names the cause of an outage, and gets the API back.
+#[derive(Debug, Parser)]
+#[command(
+    name = "defib",
+    version,
+    about,
+    max_term_width = 80,
+    after_help = "In an outage:\n  \
+        defib top         what is wrong, why, and what to do, live\n  \
+        defib check       the same once, if no daemon runs\n  \
+        defib recover     a plan of repair; defib asks before it acts\n\n\
+        Without a cluster:\n  \
+        defib rehearse    a real outage, played on a model in ten seconds\n\n\
+        Flags and examples of one command: defib help COMMAND\n\n\
+        Exit codes:\n  \
+        0  healthy, at risk, recovered or done\n  \
+        1  outage, or an action that did not help\n  \
+        2  wrong use or configuration\n  \
+        3  blocked by a safety check\n  \
+        4  unknown\n  \
+        5  degraded\n\
+        With several clusters the most serious code counts, in the order 2, 1, 3, 4, 5, 0."
+)]
+struct CliArgs {
+    /// The configuration; else the one in DEFIB_CONFIG, else ./defib.yaml, else /etc/defib/defib.yaml
+    #[arg(short, long, global = true, value_name = "FILE")]
+    config: Option<PathBuf>,
+
+    /// When to use colour; auto: on a terminal, as NO_COLOR and CLICOLOR_FORCE allow
+    #[arg(long, global = true, value_name = "WHEN", value_enum, default_value_t)]
+    color: output::ColorChoice,
+
+    #[command(subcommand)]
+    command: Option<CliCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum CliCommand {
+    /// Look at every cluster once: what is wrong, and why
+    ///
+    /// It changes nothing, on the clusters or here, needs no daemon, and takes at most about 5 seconds. If Proxmox
+    /// refuses a token, it takes some seconds more.
+    Check(check::CheckArgs),
+    /// Look at every cluster once: what to improve on a quiet day, with the exact change
+    ///
+    /// It changes nothing, like `check`.
+    Audit(audit::AuditArgs),
+    /// Watch the clusters, keep a journal, and act where the configuration allows it
+    ///
+    /// SIGTERM and Ctrl-C stop it within 2 seconds. If Talos restarts a service for defib at that moment, defib waits
+    /// for the end, because Talos would leave the service stopped. A second signal does not wait.
+    ///
+    /// After a change to the configuration, run `defib reload`, or send SIGHUP.
+    ///
+    /// If defib cannot write its journal, it only observes, and says so. A file named `pause` in the journal's folder
+    /// pauses it.
+    ///
+    /// What happens goes to stdout, the program's own log to stderr. By default the log has warnings, and how each
+    /// cluster is whenever that changes. DEFIB_LOG sets another level: `warn`, `info`, or `defib=debug`.
+    #[command(after_help = "Examples:\n  \
+        defib run\n  \
+        DEFIB_LOG=info defib run --config /etc/defib/defib.yaml\n\n\
+        Exit codes: 0 ended by a signal, 2 misuse or an address that is taken, 3 another defib holds the journal")]
+    Run,
+    /// Show a plan of repair, ask you, act, and check the effect
+    ///
+    /// The plan names the playbook and the node. Playbooks restart a kubelet, an API server or kube-vip, move etcd's
+    /// leader, make room in etcd, or reboot a machine; `defib playbook list` shows them.
+    ///
+    /// The daemon does it where one runs; otherwise this process does. Without a terminal it cannot ask: say --yes or
+    /// --dry-run.
+    Recover(recover::RecoverArgs),
+    /// Explain why defib acts or waits: every cause, and what each playbook waits for
+    Explain(explain::ExplainArgs),
+    /// Stop defib from starting anything by itself for a while
+    Pause(command::PauseArgs),
+    /// End a pause
+    Resume(command::ResumeArgs),
+    /// Print a link to the dashboard with which a browser may also act
+    Dashboard(command::DashboardArgs),
+    /// Load the changed configuration into the running daemon
+    ///
+    /// defib takes the whole file, or shows every mistake with its line and goes on as it was. Limits, pauses, stops
+    /// and the ages of findings stay. `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` need a
+    /// restart.
+    Reload(command::ReloadArgs),
+    /// Let defib act again after it stopped itself (`explain` shows why), or after its journal was lost
+    Ack(command::AckArgs),
+    /// Start a repair that defib proposed in mode ask
+    Approve(command::ApproveArgs),
+    /// Show an outage on one screen, as the daemon sees it
+    Status(status::StatusArgs),
+    /// Show the live screen: cause, steps, nodes and figures
+    ///
+    /// It asks the daemon once a second, never a cluster, and changes nothing. 80 columns and 24 rows are enough; a
+    /// larger terminal also gets graphs and events.
+    Top(top::TopArgs),
+    /// Show what was found, decided and done, from the journal
+    History(history::HistoryArgs),
+    /// Write a report of an incident, for people who were not there: what happened, why, and what is left to do
+    ///
+    /// It is Markdown, and every sentence names the rows of the journal that it rests on. It needs no daemon, and
+    /// changes nothing.
+    Report(report::ReportArgs),
+    /// Show which logs and recordings were kept of an incident
+    Evidence(evidence::EvidenceArgs),
+    /// Show the log lines that a machine has sent to defib, and when the last one came
+    ///
+    /// It needs `logs` in the configuration, and no daemon. Anybody on the network can send a line.
+    Logs(logs::LogsArgs),
+    /// List, show and check playbooks
+    Playbook(playbook::PlaybookArgs),
+    /// Check a configuration, or print its schema
+    Config(config::ConfigArgs),
+    /// Try whether notifications arrive
+    Notify(notify::NotifyArgs),
+    /// Write a first configuration from a talosconfig
+    Init(init::InitArgs),
+    /// Make credentials for defib: client certificates, and tokens for Proxmox
+    Credentials(credentials::CredentialsArgs),
+    /// Save a snapshot of a cluster's etcd to a file, checked against its own hash
+    ///
+    /// It changes nothing on the cluster, asks one member, needs no daemon and no quorum. The file is whole or absent.
+    Snapshot(snapshot::SnapshotArgs),
+    /// Play an outage on a modelled cluster: no cluster, no root, ten seconds
+    ///
+    /// It reaches no cluster, and says on every screen that it is a model. With --notify it reads from defib.yaml who
+    /// gets messages, and nothing else.
+    Rehearse(rehearse::RehearseArgs),
+    /// Play a recorded outage again with other playbooks or limits: what would defib do differently?
+    ///
+    /// `defib run` keeps one for each incident, in the folder `recordings` beside the journal. It reads no
+    /// configuration and reaches nobody. It ends at the first action that differs: from there the recorded answers no
+    /// longer fit.
+    Replay(replay::ReplayArgs),
+    /// Print the completions for a shell
+    Completions {
+        /// Which shell.
+        shell: clap_complete::Shell,
+    },
+}
+
+/// The format of the output.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum OutputFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// For programs: one JSON document.
+    Json,
+}
+
+/// Runs the command in the arguments. If the output cannot be written, the result is an error.
+pub fn main() -> CliExit {
+    let matches = help::with_grouped_help(CliArgs::command()).try_get_matches();
+    let cli = match matches.and_then(|matches| CliArgs::from_arg_matches(&matches)) {
+        Ok(cli) => cli,
+        Err(error) => {
+            // Help and version are not errors. clap writes each to the right stream.
+            output::record_write_result(error.print());
+            return if error.use_stderr() { CliExit::UsageError } else { output::final_exit_code(CliExit::Success) };
+        }
+    };
+    // The daemon keeps running if its stdout is closed: its records are in the journal.
+    let is_daemon = matches!(cli.command, Some(CliCommand::Run));
+    let exit = dispatch(cli);
+    if is_daemon { exit } else { output::final_exit_code(exit) }
+}
+
+fn dispatch(cli: CliArgs) -> CliExit {
+    let CliArgs { config, color, command } = cli;
+    output::init_color(color);
+    let file = &config.or_else(config_from_env).unwrap_or_else(default_config_path);
+    let Some(command) = command else { return help::print_getting_started(file) };
+    match command {
+        CliCommand::Completions { shell } => help::print_completions(CliArgs::command(), shell),
+        CliCommand::Check(args) => with_checked_config(file, |config, playbooks| check::main(&args, config, playbooks)),
+        CliCommand::Audit(args) => with_checked_config(file, |config, playbooks| audit::main(&args, config, playbooks)),
+        CliCommand::Config(args) => config::main(&args, file),
+        CliCommand::Reload(args) => {
+            let exit = with_checked_config(file, |config, _| command::reload(&args, &config));
+            if exit == CliExit::UsageError {
+                print_error("defib: nothing was loaded; a daemon that runs goes on as it was");
+            }
+            exit
+        }
+        CliCommand::Playbook(args) => playbook::main(&args, file),
+        CliCommand::Init(args) => init::main(&args),
+        CliCommand::Credentials(args) => credentials::main(&args, file),
+        CliCommand::Rehearse(args) => rehearse::main(&args, file),
+        CliCommand::Replay(args) => replay::main(&args),
+        CliCommand::Run => with_config(file, run::main),
+        CliCommand::Recover(args) => {
+            with_checked_config(file, |config, playbooks| recover::main(args, config, playbooks))
+        }
+        CliCommand::Snapshot(args) => with_checked_config(file, |config, _| snapshot::main(&args, &config)),
+        CliCommand::Explain(args) => {
+            with_lenient_config(file, |config, playbooks| explain::main(&args, config, playbooks))
+        }
+        CliCommand::Dashboard(args) => with_lenient_config(file, |config, _| command::dashboard(&args, &config)),
+        CliCommand::Pause(args) => with_lenient_config(file, |config, _| command::pause(args, &config)),
+        CliCommand::Resume(args) => with_lenient_config(file, |config, _| command::resume(args, &config)),
+        CliCommand::Approve(args) => with_lenient_config(file, |config, _| command::approve(args, &config)),
+        CliCommand::Ack(args) => with_lenient_config(file, |config, _| command::ack(args, &config)),
+        CliCommand::Status(args) => with_lenient_config(file, |config, _| status::main(&args, &config)),
+        CliCommand::Top(args) => with_lenient_config(file, |config, _| top::main(&args, &config)),
+        CliCommand::Notify(args) => with_config(file, |config, _| notify::main(&args, &config)),
+        CliCommand::Report(args) => {
+            with_lenient_config(file, |config, playbooks| report::main(&args, &config, &playbooks))
+        }
+        CliCommand::Evidence(args) => with_lenient_config(file, |config, _| evidence::main(&args, &config)),
+        CliCommand::Logs(args) => with_lenient_config(file, |config, _| logs::main(&args, &config)),
+        CliCommand::History(args) => with_lenient_config(file, |config, _| history::main(&args, &config)),
+    }
+}
+
+/// The configuration that the environment variable names.
+fn config_from_env() -> Option<PathBuf> {
+    std::env::var_os(CONFIG_ENV_VAR).filter(|file| !file.is_empty()).map(PathBuf::from)
+}
+
+/// Returns the configuration path to use if none is given. An inaccessible file counts as existing, so that the error
+/// says why it cannot be read.
+fn default_config_path() -> PathBuf {
+    let exists = |file: &&str| !matches!(Path::new(file).try_exists(), Ok(false));
+    [DEFAULT_CONFIG, SYSTEM_CONFIG].into_iter().find(exists).unwrap_or(DEFAULT_CONFIG).into()
+}
+
+/// Runs a command with the configuration and the playbooks, or shows everything that is wrong with them.
+fn with_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+    match load_config(file) {
+        Ok((config, playbooks)) => command(config, playbooks),
+        Err(problems) => report_config_problems(file, &problems),
+    }
+}
+
+/// Like [`with_config`], but tolerates an invalid file. For commands that talk to the daemon or read its journal: the
+/// running daemon still uses the valid configuration that it read before, and operators must be able to pause it.
+fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+    let problems = match load_config(file) {
+        Ok((config, playbooks)) => return command(config, playbooks),
+        Err(problems) => problems,
+    };
+    let Some(config) = load_config_lenient(file) else { return report_config_problems(file, &problems) };
+    let Ok(playbooks) = playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, None) else {
+        return report_config_problems(file, &problems);
+    };
+    let file = shell_quote(file);
+    print_error(&format!(
+        "defib: {file} has mistakes. A daemon that runs goes on with what it read before. To see the mistakes: \
+         defib --config {file} config check"
+    ));
+    command(config, playbooks)
+}
+
+fn load_config(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
+    let watchdog = warn_if_slow(file);
+    let result = compose::load_config(file, |dir| playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, dir));
+    drop(watchdog);
+    result
+}
+
+/// Prints all problems. If there is no configuration at all, also says how to get one.
+fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
+    let hint = if file == Path::new(DEFAULT_CONFIG) && !file.exists() {
+        format!(
+            "; there is no {SYSTEM_CONFIG} either. If defib runs on another host, type this there. Else name a file with --config FILE or {CONFIG_ENV_VAR}, or write one: defib init --help"
+        )
+    } else {
+        String::new()
+    };
+    print_error(&format!("{problems}{hint}"));
+    CliExit::UsageError
+}
+
+/// Prints which file is being read if that takes long, unless the returned sender is dropped first. A hung disk reports
+/// no error.
+fn warn_if_slow(file: &Path) -> std::sync::mpsc::Sender<()> {
+    let (watchdog, done) = std::sync::mpsc::channel();
+    let file = file.to_owned();
+    std::thread::spawn(move || {
+        if done.recv_timeout(SLOW_READ_THRESHOLD) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+            print_error(&format!(
+                "defib: still reading {} and the files that it names: does their disk answer?",
+                file.display()
+            ));
+        }
+    });
+    watchdog
+}
+
+/// Like [`with_config`], for commands that contact the clusters. Also warns about problems in the files that the
+/// configuration names, but still runs the command.
+fn with_checked_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+    with_config(file, |config, playbooks| {
+        let watchdog = warn_if_slow(file);
+        credentials::report_credential_faults(&config);
+        drop(watchdog);
+        let warnings = compose::config_warnings(&config, &playbooks);
+        // The configuration of a rehearsal is generated, so the reader cannot correct it.
+        if !warnings.is_empty() && !is_rehearsal(&config) {
+            warnings.iter().for_each(|text| print_error(&format!("defib: {text}")));
+        }
+        command(config, playbooks)
+    })
+}
+
+/// Prints the lines of a screen. Continuation lines are indented.
+fn print_wrapped(lines: impl Iterator<Item = String>) {
+    for line in lines {
+        let indent = line.len() - line.trim_start().len() + 4;
+        wrap(&line, indent, COLUMNS).iter().for_each(|line| print_styled(line));
+    }
+}
+
+/// Returns the command line that invokes defib with the same configuration.
+fn self_invocation(config: &Config) -> String {
+    if config.file == default_config_path() {
+        "defib".to_owned()
+    } else {
+        format!("defib --config {}", shell_quote(&config.file))
+    }
+}
+
+fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
+    humantime::parse_duration(text).map_err(|_| "it is not a duration such as 30s, 30m or 2h".to_owned())
+}
+
+fn shell_quote(path: &Path) -> String {
+    let path = path.display().to_string();
+    let is_safe = |ch: char| ch.is_alphanumeric() || "/._-+:@%,=".contains(ch);
+    if !path.is_empty() && path.chars().all(is_safe) { path } else { format!("'{}'", path.replace('\'', "'\\''")) }
+}
+
+/// Fails with the list of configured clusters if `name` is not among them.
+fn require_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
+    let names: Vec<_> = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
+    if names.contains(&name) {
+        return Ok(());
+    }
+    print_error(&format!(
+        "defib: no cluster {name} in {}; {}",
+        config.file.display(),
+        suggest_or_list(name, &names, "it has")
+    ));
+    Err(CliExit::UsageError)
+}
+
+/// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
+fn recorded_cluster(name: &str, config: &Config) -> Result<String, CliExit> {
+    let is_former = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
+    if is_former && let Some(recorded) = name_in_journal(name, config) {
+        return Ok(recorded);
+    }
+    require_cluster(name, config)?;
+    Ok(name.to_owned())
+}
+
+/// Returns `name` if the journal has rows under it, or else the name to which that cluster was renamed.
+fn name_in_journal(name: &str, config: &Config) -> Option<String> {
+    let reader = JournalReader::open(&config.journal_dir).ok()?;
+    let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
+    if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
+}
+
+/// Whether the journal belongs to a rehearsal.
+fn is_rehearsal(config: &Config) -> bool {
+    JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_model())
+}
+
+/// Rejects a configuration whose journal belongs to a rehearsal. Its addresses are fictitious, and a response from one
+/// of them would be mistaken for the simulation's.
+fn reject_rehearsal(config: &Config) -> Result<(), CliExit> {
+    if !is_rehearsal(config) {
+        return Ok(());
+    }
+    let file = config.file.display();
+    let journal = config.journal_dir.display();
+    print_error(&format!(
+        "defib: MODEL: this command is for real clusters, so nothing is done. A rehearsal belongs to\n\
+         {journal}\n\
+         While it runs:  defib --config {file} status\n\
+         Afterwards:     defib --config {file} history\n\
+         To keep it up:  defib rehearse STORY --keep"
+    ));
+    Err(CliExit::UsageError)
+}
+
+/// The named cluster, or the only one.
+fn select_cluster<'a>(requested: Option<&str>, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
+    match (requested, config.clusters.as_slice()) {
+        (Some(name), clusters) => {
+            require_cluster(name, config)?;
+            clusters.iter().find(|cluster| cluster.name == name).ok_or(CliExit::UsageError)
+        }
+        (None, [only]) => Ok(only),
+        (None, several) => {
+            let names: Vec<_> = several.iter().map(|cluster| cluster.name.as_str()).collect();
+            print_error(&format!("defib: which cluster? name one with --cluster: {}", names.join(", ")));
+            Err(CliExit::UsageError)
+        }
+    }
+}
+
+/// Fails with the list of the cluster's nodes if `name` is not among them.
+fn require_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
+    let names: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
+    if names.contains(&name) {
+        return Ok(());
+    }
+    print_error(&format!("defib: no node {name} in {}; {}", cluster.name, suggest_or_list(name, &names, "it has")));
+    Err(CliExit::UsageError)
+}
+
+/// Reports a journal that cannot be read. A missing journal is no misuse: its state is unknown.
+fn report_journal_error(error: &JournalError) -> CliExit {
+    match error {
+        JournalError::Missing(_) => {
+            print_error(&format!("defib: {error}; has defib run ever started with this configuration?"));
+            CliExit::Unknown
+        }
+        JournalError::Lost { .. } => {
+            print_error_chain(error);
+            CliExit::Unknown
+        }
+        _ => {
+            print_error_chain(error);
+            CliExit::UsageError
+        }
+    }
+}
+
+/// Starts logging to stderr. The filter is `DEFIB_LOG`, or else `default_filter`.
+fn init_logging(default_filter: &str) {
+    let directives = std::env::var("DEFIB_LOG").unwrap_or_default();
+    let filter =
+        tracing_subscriber::EnvFilter::try_new(if directives.is_empty() { default_filter } else { &directives });
+    let filter = filter.unwrap_or_else(|error| {
+        print_error(&format!(
+            "defib: DEFIB_LOG {directives:?}: {error}; the default counts. It may be warn, info or defib=debug"
+        ));
+        tracing_subscriber::EnvFilter::new(default_filter)
+    });
+    let subscriber =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| SingleLineWriter(std::io::stderr())).finish();
+    if let Err(error) = tracing::subscriber::set_global_default(subscriber) {
+        print_error_chain(&error);
+    }
+}
+
+/// Builds a single-threaded Tokio runtime.
+fn build_runtime() -> Result<tokio::runtime::Runtime, CliExit> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
+        print_error_chain(&error);
+        CliExit::Unknown
+    })
+}
+
+/// Prints an error with all its causes, each once.
+fn print_error_chain(error: &dyn std::error::Error) {
+    print_error(&format!("defib: {}", format_error_chain(error)));
+}
+
+/// Prints `value` as indented JSON.
+fn print_json(value: &impl serde::Serialize) -> CliExit {
+    match serde_json::to_string_pretty(value) {
+        Ok(text) => {
+            print_line(&text);
+            CliExit::Success
+        }
+        Err(error) => {
+            print_error_chain(&error);
+            CliExit::UsageError
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_paths_for_the_shell() {
+        assert_eq!(shell_quote(Path::new("/etc/defib/prod.yaml")), "/etc/defib/prod.yaml");
+        assert_eq!(shell_quote(Path::new("my lab's.yaml")), r"'my lab'\''s.yaml'");
+    }
+}

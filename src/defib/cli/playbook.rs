@@ -1,0 +1,185 @@
+//! `defib playbook`: lists playbooks, and checks playbook files. It contacts no cluster and changes nothing.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use defib_config::playbook::{BUILTIN_PLAYBOOKS, PlaybookSource};
+use defib_config::{ClusterConfig, Config, playbook};
+use defib_engine::playbook::Playbook;
+use defib_engine::proof::PlaybookProof;
+use defib_engine::time::HumanDuration;
+use defib_formats::yaml::{YamlErrors, suggest_or_list};
+use defib_presentation::report::{COLUMNS, wrap};
+use serde_json::{Value, json};
+
+use super::{CliExit, DEFAULT_CONFIG, OutputFormat, print_error, print_json, print_line};
+use crate::compose;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    defib playbook list\n  \
+    defib playbook show restart-kubelet > mine/restart-kubelet.yaml\n  \
+    defib playbook lint mine/\n  \
+    defib playbook schema > playbook.schema.json\n\n\
+    Exit codes: 0 done, or nothing is wrong; 2 misuse, or something is wrong")]
+pub(super) struct PlaybookArgs {
+    #[command(subcommand)]
+    command: PlaybookSubcommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum PlaybookSubcommand {
+    /// List every playbook: what calls for it, what it does, and where it is allowed
+    List {
+        /// How it is written.
+        #[arg(short, long, value_enum, default_value_t)]
+        output: OutputFormat,
+    },
+    /// Print a playbook as it was written, with its reasons
+    Show {
+        /// Which.
+        name: String,
+    },
+    /// Show every mistake in playbooks, each with its place
+    ///
+    /// Each by itself, and together with the shipped ones: escalations, and two that answer one finding.
+    Lint {
+        /// Files, or folders of them; the configuration's folder where none is named.
+        files: Vec<PathBuf>,
+    },
+    /// Print the JSON Schema of a playbook, for editors
+    Schema,
+}
+
+pub(super) fn main(args: &PlaybookArgs, config: &Path) -> CliExit {
+    let result = match &args.command {
+        PlaybookSubcommand::Schema => return print_json(&playbook::playbook_schema()),
+        PlaybookSubcommand::Lint { files } => lint(files, config),
+        PlaybookSubcommand::List { output } => load_config_and_playbooks(config)
+            .map(|(config, sources)| list_playbooks(*output, config.as_ref(), &sources)),
+        PlaybookSubcommand::Show { name } => {
+            load_config_and_playbooks(config).map(|(_, sources)| show_playbook(name, &sources))
+        }
+    };
+    result.unwrap_or_else(|problems| {
+        print_error(&problems.to_string());
+        CliExit::UsageError
+    })
+}
+
+/// Reads the configuration. `None` if the default file is absent; then only the built-in playbooks exist.
+fn read_optional_config(file: &Path) -> Result<Option<Config>, YamlErrors> {
+    if file == Path::new(DEFAULT_CONFIG) && !file.exists() {
+        Ok(None)
+    } else {
+        defib_config::load_config(file).map(Some)
+    }
+}
+
+fn load_config_and_playbooks(file: &Path) -> Result<(Option<Config>, Vec<PlaybookSource>), YamlErrors> {
+    let config = read_optional_config(file)?;
+    let dir = config.as_ref().and_then(|config| config.playbooks_dir.as_deref());
+    let sources = load_sources(dir.as_slice())?;
+    Ok((config, sources))
+}
+
+/// Loads the built-in playbooks and those at `paths`. Warns about skipped files.
+fn load_sources(paths: &[&Path]) -> Result<Vec<PlaybookSource>, YamlErrors> {
+    paths
+        .iter()
+        .filter_map(|path| playbook::skipped_files_warning(path))
+        .for_each(|text| print_error(&format!("defib: {text}")));
+    playbook::load_sources(BUILTIN_PLAYBOOKS, paths)
+}
+
+fn lint(files: &[PathBuf], file: &Path) -> Result<CliExit, YamlErrors> {
+    let mut paths: Vec<PathBuf> = files.to_vec();
+    if files.is_empty() {
+        paths.extend(read_optional_config(file)?.and_then(|config| config.playbooks_dir));
+    }
+    let paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
+    let sources = load_sources(&paths)?;
+    let custom = sources.iter().filter(|source| !source.is_builtin()).count();
+    let playbooks = to_playbooks(&sources);
+    let warnings =
+        playbooks.iter().filter_map(playbook::deprecation_warning).chain(compose::superseded_warnings(&playbooks));
+    warnings.for_each(|text| print_error(&format!("defib: {text}")));
+    print_line(&format!("nothing is wrong: {custom} own playbooks, {} shipped ones", sources.len() - custom));
+    Ok(CliExit::Success)
+}
+
+fn to_playbooks(sources: &[PlaybookSource]) -> Vec<Playbook> {
+    sources.iter().map(|source| source.playbook.clone()).collect()
+}
+
+fn show_playbook(name: &str, sources: &[PlaybookSource]) -> CliExit {
+    let Some(source) = sources.iter().find(|source| source.playbook.name == name) else {
+        let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).collect();
+        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        return CliExit::UsageError;
+    };
+    // Printed as a YAML comment, so that the output is a valid playbook.
+    let copy_note = match source.playbook.proof {
+        PlaybookProof::LabTested { .. } => "; a changed copy of it is unproven",
+        _ => "",
+    };
+    let proof = format!("Proof: {}{copy_note}.", source.playbook.proof);
+    wrap(&proof, 0, COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
+    print_line("#");
+    print_line(source.playbook.source.trim_end());
+    CliExit::Success
+}
+
+fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[PlaybookSource]) -> CliExit {
+    let playbooks = to_playbooks(sources);
+    let allowed_clusters = |playbook: &Playbook| -> Vec<&str> {
+        let clusters = config.map(|config| config.clusters.as_slice()).unwrap_or_default();
+        let allows_playbook = |cluster: &&ClusterConfig| {
+            compose::allowed_playbooks(cluster, &playbooks).any(|allowed| allowed.name == playbook.name)
+        };
+        clusters.iter().filter(allows_playbook).map(|cluster| cluster.name.as_str()).collect()
+    };
+    if output == OutputFormat::Json {
+        let to_json = |source: &PlaybookSource| -> Value {
+            let playbook = &source.playbook;
+            json!({
+                "name": playbook.name,
+                "file": source.file,
+                "finding": playbook.trigger.finding.name,
+                "for_ms": u64::try_from(playbook.trigger.open_for.as_millis()).unwrap_or(u64::MAX),
+                "class": playbook.class().to_string(),
+                "steps": playbook.steps.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                "on_failure": playbook.on_failure,
+                // The old name of `on-failure`, for programs that still read it.
+                "otherwise": playbook.on_failure,
+                "proof": playbook.proof.to_string(),
+                "unproven": !playbook.proof.is_sufficient(),
+                "armed": allowed_clusters(playbook),
+            })
+        };
+        return print_json(&json!({ "playbooks": sources.iter().map(to_json).collect::<Vec<_>>() }));
+    }
+    let print_row = |text: String| wrap(&text, 13, COLUMNS).iter().for_each(|line| print_line(line));
+    for source in sources {
+        let playbook = &source.playbook;
+        let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
+        let when = &playbook.trigger;
+        let class = playbook.class();
+        print_line(&format!("{} ({class})", playbook.name));
+        print_row(format!("  when       {} for {}", when.finding.name, HumanDuration(when.open_for)));
+        print_row(format!("  does       {}", steps.join(", then ")));
+        print_row(format!("  on failure {}", playbook.on_failure.as_deref().unwrap_or("notify")));
+        let allowed = allowed_clusters(playbook);
+        let allowed = match (config, allowed.is_empty()) {
+            (None, _) => "no configuration here allows it".to_owned(),
+            (Some(_), true) => "nowhere".to_owned(),
+            (Some(_), false) => allowed.join(", "),
+        };
+        print_row(format!("  proof      {}", playbook.proof));
+        print_row(format!("  allowed    {allowed}"));
+        if !source.is_builtin() {
+            print_row(format!("  file       {}", source.file.display()));
+        }
+    }
+    CliExit::Success
+}

@@ -1,0 +1,542 @@
+//! `defib recover`: diagnose, show the plan, ask, act, verify.
+//!
+//! With a daemon, the command uses its socket, so that rate limits and the one-run-at-a-time rule apply. Without one,
+//! the same loop runs in this process under the journal lock and is reached over the same socket. Every action needs
+//! the operator's consent: an answer on a terminal (default No), or `--yes`. A plan that changes after it was shown is
+//! shown again. See [`consent`] for the scope of a confirmation and [`workflow`] for the control flow.
+
+mod consent;
+mod follow;
+pub(super) mod plan;
+mod workflow;
+
+use std::cell::Cell;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use defib_config::{ClusterConfig, Config};
+use defib_engine::playbook::Playbook;
+use defib_engine::settings::OperatingMode;
+use defib_formats::yaml::suggest_or_list;
+use defib_journal::{JournalError, NewRecord, RecordBody};
+use defib_presentation::api;
+use defib_presentation::api::{
+    CONFIG_MISMATCH_HINT, ClusterStateJson, CommandRequest, OfferedPlanJson, UnblockCategory,
+};
+use defib_presentation::report::status_screen;
+use plan::PlanFilter;
+use serde::Serialize;
+
+use super::call::{DaemonClient, DaemonClientError, report_unreachable};
+use super::{
+    CliExit, OutputFormat, build_runtime, print_error, print_error_chain, print_json, print_styled, print_wrapped,
+    reject_rehearsal, require_node, select_cluster, self_invocation,
+};
+use crate::daemon::{self, DaemonError};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Returns whether to wait for a blocker to clear. By default only time-based blockers qualify. With `--wait`, every
+/// blocker that clears without an operator does.
+fn is_worth_waiting_for(unblocked_by: UnblockCategory, wait_requested: bool) -> bool {
+    if wait_requested { unblocked_by != UnblockCategory::Operator } else { unblocked_by == UnblockCategory::Time }
+}
+
+/// Without a daemon: the time by which most findings have opened. Later ones are unknown until they open.
+const WARMUP_TIME: Duration = Duration::from_secs(7);
+/// Without a daemon: a cluster that is not evaluated by then probably never will be.
+const EVALUATION_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib recover                                  show the plan, ask, act, until the cluster is well\n  \
+    defib recover --dry-run                        show the plan with every check, and do nothing\n  \
+    defib recover --dry-run --all                  the same, and why every other playbook would run or not\n  \
+    defib recover --playbook restart-kubelet --node cp2\n  \
+    defib recover --yes --output json              for programs: one action, and no question\n  \
+    defib recover --yes --until-well               every action of the plan, and no question\n  \
+    defib recover --yes --pass-limits --confirm cp2\n\n\
+    Exit codes: 0 recovered, or nothing to do; 1 acted and not recovered, or the outage goes on;\n\
+    2 misuse; 3 held; 4 cannot tell. After an action on a terminal or with --until-well, the state\n\
+    of the cluster decides: 0 healthy or at risk, 1 outage, 4 unknown, 5 degraded.\n\
+    With --dry-run 0 means that nothing holds the plan, or that there is nothing to do")]
+pub(super) struct RecoverArgs {
+    /// In which cluster; may be left out where there is one
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Only by this playbook
+    #[arg(long, value_name = "NAME")]
+    playbook: Option<String>,
+    /// Only on this node
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Show what would be done, and do nothing
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Show every playbook on every node, also those that no open finding calls for, and what blocks each
+    #[arg(long, requires = "dry_run", conflicts_with = "yes")]
+    all: bool,
+    /// Do not ask, and take one action
+    #[arg(short, long)]
+    yes: bool,
+    /// With --yes: take every action of the plan, one at a time, until the cluster is well
+    #[arg(long, requires = "yes")]
+    until_well: bool,
+    /// Skip the time for which the playbook's finding must have been open
+    #[arg(long)]
+    waive_for: bool,
+    /// Ignore limits and cooldowns; you must type the node's name, or give it by --confirm
+    #[arg(long)]
+    pass_limits: bool,
+    /// The node's name, as your consent to a reboot or to --pass-limits
+    #[arg(long, value_name = "NODE")]
+    confirm: Option<String>,
+    /// How long to wait for a blocked playbook (without a daemon: 45s), and for the cluster after an action (1m)
+    #[arg(long, value_name = "DURATION", value_parser = super::parse_duration)]
+    wait: Option<Duration>,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+impl RecoverArgs {
+    /// Returns whether the command continues after its first action. Scripts written for a single action get only one.
+    fn is_multi_step(&self) -> bool {
+        self.until_well || !self.yes && self.output == OutputFormat::Text
+    }
+}
+
+/// The `--output json` result.
+#[derive(Debug, Serialize)]
+struct RecoverResultJson {
+    version: u32,
+    cluster: String,
+    /// Whether the cluster is simulated.
+    model: bool,
+    /// `nothing-to-do`, `would`, `held`, `declined`, `recovered`, `refused`, `told`, `not-recovered`, `cannot-tell`.
+    result: &'static str,
+    text: String,
+    /// The state of the cluster before the command, as in `status`.
+    state: api::HealthLevel,
+    sentence: String,
+    verdict: String,
+    root: Option<api::FindingKeyJson>,
+    /// The plan that was chosen.
+    plan: Option<OfferedPlanJson>,
+    /// Every plan that matches the arguments.
+    plans: Vec<OfferedPlanJson>,
+    /// The last run.
+    run: Option<String>,
+    /// Every run, oldest first.
+    runs: Vec<String>,
+    /// The cluster after the run, as in `status`; null: nothing ran, or the daemon no longer answers.
+    after: Option<api::ClusterHeadline>,
+}
+
+/// A result with its exit code.
+struct RecoverOutcome {
+    exit: CliExit,
+    result: &'static str,
+    text: String,
+    /// The cluster after a run.
+    after: Option<Box<ClusterStateJson>>,
+}
+
+impl RecoverOutcome {
+    fn new(exit: CliExit, result: &'static str, text: impl Into<String>) -> RecoverOutcome {
+        RecoverOutcome { exit, result, text: text.into(), after: None }
+    }
+}
+
+pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    let cluster = match select_cluster(args.cluster.as_deref(), &config) {
+        Ok(cluster) => cluster,
+        Err(exit) => return exit,
+    };
+    if let Err(exit) = validate_args(&args, cluster, &playbooks) {
+        return exit;
+    }
+    let cluster = cluster.name.clone();
+    let runtime = match build_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return exit,
+    };
+    let client = DaemonClient::new(&config.journal_dir);
+    let exit = runtime.block_on(async {
+        let command_prefix = self_invocation(&config);
+        let session = RecoverSession::new(&args, &client, &cluster, false, &command_prefix);
+        match session.check_daemon().await {
+            Ok(()) => return session.run().await,
+            Err(DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {}
+            Err(error) => return report_unreachable(&error, &config),
+        }
+        if let Err(exit) = reject_rehearsal(&config) {
+            return exit;
+        }
+        if let Some(exit) = recover_in_process(&args, &client, &cluster, config.clone(), playbooks).await {
+            return exit;
+        }
+        // Another daemon has locked the journal in the meantime.
+        match session.check_daemon().await {
+            Ok(()) => session.run().await,
+            Err(error) => report_unreachable(&error, &config),
+        }
+    });
+    // Do not wait for probes that still run.
+    runtime.shutdown_timeout(Duration::from_millis(100));
+    exit
+}
+
+/// Validates the arguments. Without a terminal, they must include the operator's consent.
+fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playbook]) -> Result<(), CliExit> {
+    let usage_error = |text: String| {
+        print_error(&format!("defib: {text}"));
+        Err(CliExit::UsageError)
+    };
+    let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
+    if let Some(name) = args.playbook.as_deref()
+        && !names.contains(&name)
+    {
+        return usage_error(format!("no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+    }
+    for name in [&args.node, &args.confirm].into_iter().flatten() {
+        require_node(name, cluster)?;
+    }
+    if args.dry_run || args.yes && (!args.pass_limits || args.confirm.is_some()) {
+        return Ok(());
+    }
+    if !args.yes && !is_interactive(args) {
+        return usage_error(
+            "this is no terminal, so defib cannot ask you. Add --yes to act, or --dry-run to only look".to_owned(),
+        );
+    }
+    if args.pass_limits && args.confirm.is_none() && !is_interactive(args) {
+        return usage_error(
+            "with --pass-limits, defib asks for the node's name, and this is no terminal. Add --confirm NODE"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Whether there is a terminal on which the operator can read the plan and answer.
+fn is_interactive(args: &RecoverArgs) -> bool {
+    let stdin_tty = std::io::stdin().is_terminal();
+    let stdout_tty = std::io::stdout().is_terminal();
+    args.output == OutputFormat::Text && stdin_tty && stdout_tty && std::io::stderr().is_terminal()
+}
+
+/// Runs the daemon loop in this process in observe mode, so that only the operator's command acts. Returns `None`, with
+/// nothing started, if another process holds the journal lock.
+async fn recover_in_process(
+    args: &RecoverArgs,
+    client: &DaemonClient,
+    cluster: &str,
+    mut config: Config,
+    playbooks: Vec<Playbook>,
+) -> Option<CliExit> {
+    config.mode = OperatingMode::Observe;
+    let command_prefix = self_invocation(&config);
+    let mut signals = match daemon::listen_for_signals() {
+        Ok(signals) => signals,
+        Err(error) => {
+            print_error_chain(&error);
+            return Some(CliExit::UsageError);
+        }
+    };
+    let (stop_tx, stop_rx) = tokio::sync::mpsc::channel(1);
+    let daemon_loop = daemon::run_in_process(config, cluster, playbooks, print_shutdown_progress, stop_rx);
+    tokio::pin!(daemon_loop);
+    let session = RecoverSession::new(args, client, cluster, true, &command_prefix);
+    let recovery = async {
+        tokio::select! {
+            exit = session.run() => (exit, "the end of defib recover", false),
+            signal = signals.recv() => (CliExit::Unknown, signal.unwrap_or("a signal"), true),
+        }
+    };
+    let (exit, reason, interrupted) = tokio::select! {
+        biased;
+        result = &mut daemon_loop => return exit_for_loop_result(result),
+        outcome = recovery => outcome,
+    };
+    let _ = stop_tx.send(reason).await;
+    // The loop may wait for Talos. A second signal ends that wait, too.
+    let forward_signals = async {
+        while let Some(signal) = signals.recv().await {
+            let _ = stop_tx.send(signal).await;
+        }
+    };
+    let loop_result = tokio::select! {
+        biased;
+        result = &mut daemon_loop => result,
+        () = forward_signals => daemon_loop.await,
+    };
+    match loop_result {
+        Ok(()) if interrupted && session.run_requested.get() => {
+            print_error("defib: interrupted; whether what was begun has helped was not watched: `defib check` looks");
+            Some(exit)
+        }
+        Ok(()) if interrupted => {
+            print_error("defib: interrupted; nothing was done");
+            Some(CliExit::Blocked)
+        }
+        Ok(()) => Some(exit),
+        Err(error) => exit_for_loop_result(Err(error)),
+    }
+}
+
+/// After an interrupt, prints what the shutdown waits for, and its result.
+fn print_shutdown_progress(record: &NewRecord) {
+    if let RecordBody::ShuttingDown(shutdown) = &record.body {
+        print_error(&format!("defib: {}", shutdown.text));
+    }
+}
+
+fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
+    match result {
+        Ok(()) => Some(CliExit::Unknown),
+        Err(DaemonError::Journal(JournalError::Locked { .. })) => None,
+        Err(error) => {
+            print_error_chain(&error);
+            let consequence = if let DaemonError::Journal(_) = error {
+                "without a journal nothing is done"
+            } else {
+                "nothing was done"
+            };
+            print_error(&format!("defib: {consequence}: `defib check` still works, and shows what you can do by hand"));
+            Some(CliExit::Blocked)
+        }
+    }
+}
+
+/// One `recover` invocation against the process that runs the daemon loop.
+struct RecoverSession<'a> {
+    args: &'a RecoverArgs,
+    client: &'a DaemonClient,
+    cluster: &'a str,
+    /// The loop runs in this process, and has no earlier observations.
+    in_process: bool,
+    /// The command prefix for suggested `defib` invocations.
+    command_prefix: &'a str,
+    /// A run was requested, so only the loop knows the result.
+    run_requested: Cell<bool>,
+}
+
+/// The diagnosis and the plans.
+#[derive(Clone)]
+struct RecoveryOptions {
+    state: ClusterStateJson,
+    plans: Vec<OfferedPlanJson>,
+    /// Plans that no open finding calls for, and that the operator did not name.
+    other_plans: Vec<OfferedPlanJson>,
+}
+
+impl RecoveryOptions {
+    fn with_plans(self, (plans, other_plans): (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>)) -> RecoveryOptions {
+        RecoveryOptions { plans, other_plans, ..self }
+    }
+}
+
+impl<'a> RecoverSession<'a> {
+    fn new(
+        args: &'a RecoverArgs,
+        client: &'a DaemonClient,
+        cluster: &'a str,
+        in_process: bool,
+        command_prefix: &'a str,
+    ) -> RecoverSession<'a> {
+        RecoverSession { args, client, cluster, in_process, command_prefix, run_requested: Cell::new(false) }
+    }
+
+    /// Checks that a daemon answers and watches the cluster.
+    async fn check_daemon(&self) -> Result<(), DaemonClientError> {
+        self.fetch_state().await.map(drop)
+    }
+
+    /// Returns the diagnosis and the plans, once the cluster has been evaluated.
+    async fn diagnose(&self) -> Result<RecoveryOptions, DaemonClientError> {
+        let started = tokio::time::Instant::now();
+        let wait = self.args.wait.unwrap_or(Duration::from_secs(if self.in_process { 45 } else { 0 }));
+        let mut last_message = String::new();
+        loop {
+            match self.fetch_options().await {
+                Ok(options) => {
+                    let elapsed = started.elapsed();
+                    let evaluated = !self.in_process || elapsed >= WARMUP_TIME;
+                    let wait_requested = self.args.wait.is_some();
+                    let may_unblock = |plan: &OfferedPlanJson| {
+                        plan.blockers.iter().all(|blocker| is_worth_waiting_for(blocker.unblocked_by, wait_requested))
+                    };
+                    let ready = options.plans.iter().any(|plan| plan.would_run);
+                    let worth_waiting = options.plans.iter().any(may_unblock) && elapsed < wait;
+                    let no_data = self.in_process && options.state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
+                    if evaluated && (ready || !worth_waiting && !no_data) {
+                        return Ok(options);
+                    }
+                    self.print_progress(&mut last_message, plan::progress_message(&options.plans, evaluated));
+                }
+                // The loop has just started, and does not listen yet.
+                Err(DaemonClientError::NotListening(_))
+                    if self.in_process && started.elapsed() < EVALUATION_TIMEOUT => {}
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn print_progress(&self, last_message: &mut String, text: String) {
+        if *last_message != text && self.args.output == OutputFormat::Text {
+            print_error(&format!("… {text}"));
+        }
+        *last_message = text;
+    }
+
+    async fn fetch_options(&self) -> Result<RecoveryOptions, DaemonClientError> {
+        let state = self.fetch_state().await?;
+        let answer = self.client.preview(&self.build_request(None, true)).await?;
+        let (plans, other_plans) = self.split_plans(answer.plans);
+        Ok(RecoveryOptions { state, plans, other_plans })
+    }
+
+    async fn fetch_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
+        let states: Vec<ClusterStateJson> = self.client.get(&format!("status?cluster={}", self.cluster)).await?;
+        let not_watched =
+            || DaemonClientError::Refused(format!("it does not watch {}: {CONFIG_MISMATCH_HINT}", self.cluster));
+        states.into_iter().next().ok_or_else(not_watched)
+    }
+
+    /// Splits plans into those that match the arguments and the rest. Without arguments, a plan matches if an open
+    /// finding calls for it.
+    fn split_plans(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
+        let args = self.args;
+        PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), all: args.all }.split(plans)
+    }
+
+    fn build_request(&self, plan: Option<&OfferedPlanJson>, preview: bool) -> CommandRequest {
+        CommandRequest {
+            cluster: Some(self.cluster.to_owned()),
+            playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.args.playbook.clone()),
+            node: plan.map(|plan| plan.node.clone()).or_else(|| self.args.node.clone()),
+            plan: plan.map(|plan| plan.fingerprint.clone()),
+            waive_for: self.args.waive_for,
+            pass_limits: self.args.pass_limits,
+            preview,
+            ..CommandRequest::default()
+        }
+    }
+
+    /// Prints the cluster state and the plan. With `changed`, prints only the changed plan.
+    fn print_plan(&self, options: &RecoveryOptions, chosen: Option<&OfferedPlanJson>, changed: bool) {
+        if self.args.output != OutputFormat::Text {
+            return;
+        }
+        if changed {
+            print_styled("The plan has changed:");
+        } else {
+            let mut state = options.state.clone();
+            // The plan follows, so drop next steps that suggest this command.
+            state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_STEP_PREFIX));
+            // The plan also shows what defib would do or is waiting for.
+            let idle = self.in_process || state.run.is_none() && state.harm.is_none();
+            status_screen::render_header(&state, &plan::daemon_notices(&state), self.command_prefix, idle)
+                .iter()
+                .for_each(|line| print_styled(line));
+        }
+        let has_filter = self.args.playbook.is_some() || self.args.node.is_some();
+        let detailed: Vec<_> = match chosen {
+            Some(plan) => vec![plan],
+            None if has_filter && !self.args.all => options.plans.iter().collect(),
+            None => Vec::new(),
+        };
+        print_wrapped(detailed.iter().flat_map(|plan| plan::render_plan(plan)));
+        let mut shown = detailed.len();
+        if chosen.is_none() && detailed.is_empty() {
+            shown = options.plans.iter().filter(|plan| plan::is_relevant(plan)).count();
+            print_wrapped(plan::render_blocked(&options.plans).into_iter());
+        }
+        if self.args.all {
+            print_wrapped(plan::render_all_plans(options.plans.iter().chain(&options.other_plans)).into_iter());
+        } else if self.args.dry_run {
+            print_wrapped(plan::hidden_plans_note(options.plans.len() + options.other_plans.len() - shown).into_iter());
+        }
+    }
+
+    /// Reports that the daemon has exited or does not respond.
+    fn report_lost_daemon(&self, error: &DaemonClientError) -> CliExit {
+        print_error(&format!("defib: {error}"));
+        CliExit::Unknown
+    }
+
+    /// Prints the final result and returns its exit code.
+    fn print_outcome(
+        &self,
+        outcome: RecoverOutcome,
+        options: &RecoveryOptions,
+        plan: Option<OfferedPlanJson>,
+        runs: Vec<String>,
+    ) -> CliExit {
+        if self.args.output == OutputFormat::Json {
+            let other_plans = if self.args.all { options.other_plans.as_slice() } else { &[] };
+            let json = RecoverResultJson {
+                version: api::API_VERSION,
+                cluster: self.cluster.to_owned(),
+                model: options.state.simulated,
+                result: outcome.result,
+                text: outcome.text,
+                state: options.state.headline.state,
+                sentence: options.state.headline.sentence.clone(),
+                verdict: options.state.verdict.clone(),
+                root: options.state.root.clone(),
+                plan,
+                plans: options.plans.iter().chain(other_plans).cloned().collect(),
+                run: runs.last().cloned(),
+                runs,
+                after: outcome.after.map(|after| after.headline),
+            };
+            return print_json(&json).max(outcome.exit);
+        }
+        print_wrapped(std::iter::once(format!("{}: {}", self.cluster, outcome.text)));
+        if let Some(after) = &outcome.after {
+            print_styled("");
+            status_screen::render_header(after, &plan::daemon_notices(after), self.command_prefix, self.in_process)
+                .iter()
+                .for_each(|line| print_styled(line));
+        }
+        outcome.exit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::blocker::UnblockCondition;
+    use defib_engine::observation::ProbeKind;
+    use defib_engine::time::MonotonicTime;
+
+    use super::*;
+
+    #[test]
+    fn wait_flag_covers_all_blockers_that_need_no_operator() {
+        let waits_for =
+            |condition: UnblockCondition, wait_requested| is_worth_waiting_for((&condition).into(), wait_requested);
+        assert!(
+            waits_for(UnblockCondition::At(MonotonicTime(5_000)), false)
+                && waits_for(UnblockCondition::At(MonotonicTime(5_000)), true)
+        );
+        for automatic in [
+            UnblockCondition::FindingCloses("etcd-quorum-lost"),
+            UnblockCondition::FreshProbe(ProbeKind::Apiserver),
+            UnblockCondition::RunEnds,
+            UnblockCondition::JournalWritable,
+            UnblockCondition::NodeStateChange,
+        ] {
+            assert!(waits_for(automatic.clone(), true) && !waits_for(automatic, false));
+        }
+        for manual in [
+            UnblockCondition::OperatorChange,
+            UnblockCondition::Approval,
+            UnblockCondition::Ack,
+            UnblockCondition::ProbeConfigured(ProbeKind::Vip),
+        ] {
+            assert!(!waits_for(manual.clone(), true) && !waits_for(manual, false));
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! The scope and expiry of an operator's consent.
+//!
+//! Consent covers the printed playbooks on the printed nodes, each once, for half an hour. It exists only in this
+//! process: the daemon receives one command per action and evaluates each like any other.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use defib_engine::action::ActionClass;
+use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OfferedPlanJson, PauseEntry, UnblockConditionJson};
+use defib_presentation::report::finding_title;
+use tokio::time::Instant;
+
+use super::{RecoverArgs, RecoverSession, is_interactive, plan};
+
+const CONSENT_TTL: Duration = Duration::from_secs(30 * 60);
+
+/// A point in time on both the local clock and the daemon's, which runs faster in a rehearsal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DualTimestamp {
+    local: Instant,
+    daemon_ms: i64,
+}
+
+impl DualTimestamp {
+    pub(super) fn from_state(state: &ClusterStateJson) -> DualTimestamp {
+        DualTimestamp { local: Instant::now(), daemon_ms: state.as_of_ms }
+    }
+
+    /// Returns the elapsed time on whichever clock has advanced further.
+    pub(super) fn elapsed(self, now: &ClusterStateJson) -> Duration {
+        let daemon_elapsed_ms = u64::try_from(now.as_of_ms.saturating_sub(self.daemon_ms)).unwrap_or(0);
+        self.local.elapsed().max(Duration::from_millis(daemon_elapsed_ms))
+    }
+}
+
+/// An operator's confirmation, with the cluster state that was shown.
+#[derive(Debug)]
+pub(super) struct OperatorConsent {
+    /// The plans that were printed and have not run yet.
+    remaining: Vec<OfferedPlanJson>,
+    printed_at: DualTimestamp,
+    process: String,
+    pauses: Vec<PauseEntry>,
+    findings: BTreeSet<FindingKeyJson>,
+    /// The names of the root cause findings, regardless of node.
+    root_causes: BTreeSet<String>,
+}
+
+/// Why a consent is no longer valid.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ConsentRevocation {
+    /// What got worse after an action.
+    Regression(String),
+    /// Who paused, and why.
+    Paused(String, String),
+    NewCause(FindingKeyJson),
+    Restarted,
+    Expired,
+}
+
+impl fmt::Display for ConsentRevocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ConsentRevocation::Regression(text) => write!(f, "things got worse after an action: {text}"),
+            ConsentRevocation::Paused(by, reason) => write!(f, "{by} paused defib: {reason}"),
+            ConsentRevocation::NewCause(FindingKeyJson { finding, scope }) => {
+                let node = if scope == "cluster" { "" } else { scope };
+                write!(f, "there is a new cause: {}", finding_title(finding, &[node]))
+            }
+            ConsentRevocation::Restarted => f.write_str("the daemon has restarted"),
+            ConsentRevocation::Expired => write!(f, "the plan is older than {} minutes", CONSENT_TTL.as_secs() / 60),
+        }
+    }
+}
+
+impl OperatorConsent {
+    /// Records consent to `plans`, which have just been printed together with `state`.
+    pub(super) fn new(plans: Vec<OfferedPlanJson>, state: &ClusterStateJson) -> OperatorConsent {
+        OperatorConsent {
+            remaining: plans,
+            printed_at: DualTimestamp::from_state(state),
+            process: state.process.clone(),
+            pauses: state.pauses.clone(),
+            findings: state.findings.iter().map(|finding| finding.key.clone()).collect(),
+            root_causes: state.incidents.iter().map(|incident| incident.root.finding.clone()).collect(),
+        }
+    }
+
+    /// Whether this plan was printed, with the same actions, and has not run yet.
+    pub(super) fn covers(&self, plan: &OfferedPlanJson) -> bool {
+        self.remaining.iter().any(|covered| is_same_plan(covered, plan) && covered.steps == plan.steps)
+    }
+
+    pub(super) fn consume(&mut self, plan: &OfferedPlanJson) {
+        self.remaining.retain(|covered| !is_same_plan(covered, plan));
+    }
+
+    /// Returns whether a covered plan has only time-based blockers that clear before the consent expires.
+    pub(super) fn should_await(&self, plan: &OfferedPlanJson, state: &ClusterStateJson) -> bool {
+        let time_left = CONSENT_TTL.saturating_sub(self.printed_at.elapsed(state));
+        let clears_in_time = |until: &UnblockConditionJson| match until {
+            UnblockConditionJson::Time { in_ms } => Duration::from_millis(*in_ms) < time_left,
+            _ => false,
+        };
+        self.covers(plan) && plan.blockers.iter().all(|blocker| clears_in_time(&blocker.until))
+    }
+
+    /// Returns `None` while the consent is still valid.
+    pub(super) fn revocation(&self, state: &ClusterStateJson) -> Option<ConsentRevocation> {
+        if let Some(harm) = &state.harm {
+            return Some(ConsentRevocation::Regression(harm.text.clone()));
+        }
+        if let Some(pause) = state.pauses.iter().find(|pause| !self.pauses.contains(pause)) {
+            return Some(ConsentRevocation::Paused(pause.requested_by.clone(), pause.reason.clone()));
+        }
+        if state.process != self.process {
+            return Some(ConsentRevocation::Restarted);
+        }
+        let is_new = |root: &&FindingKeyJson| {
+            let unexplained =
+                state.findings.iter().any(|finding| finding.key == **root && finding.explained_by.is_empty());
+            unexplained && !self.findings.contains(root) && !self.root_causes.contains(&root.finding)
+        };
+        if let Some(cause) = state.incidents.iter().map(|incident| &incident.root).find(is_new) {
+            return Some(ConsentRevocation::NewCause(cause.clone()));
+        }
+        if self.printed_at.elapsed(state) > CONSENT_TTL {
+            return Some(ConsentRevocation::Expired);
+        }
+        None
+    }
+}
+
+/// Returns whether both plans run the same playbook on the same node.
+pub(super) fn is_same_plan(left: &OfferedPlanJson, right: &OfferedPlanJson) -> bool {
+    (&left.playbook, &left.node) == (&right.playbook, &right.node)
+}
+
+pub(super) fn is_read_only(plan: &OfferedPlanJson) -> bool {
+    plan.class == ActionClass::Harmless.name()
+}
+
+/// Returns whether the operator must type the node name. Unknown action classes require it too.
+fn requires_node_name(args: &RecoverArgs, plan: &OfferedPlanJson) -> bool {
+    let low_risk = [ActionClass::Harmless, ActionClass::Service, ActionClass::Data];
+    args.pass_limits || low_risk.iter().all(|class| class.name() != plan.class)
+}
+
+/// Returns the other plans that consent to `first` covers. Typing a node name confirms only one action.
+pub(super) fn follow_up_plans(
+    args: &RecoverArgs,
+    first: &OfferedPlanJson,
+    plans: &[OfferedPlanJson],
+) -> Vec<OfferedPlanJson> {
+    let is_routine = |plan: &OfferedPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
+    let continues = args.is_multi_step() && args.confirm.is_none() && is_routine(first);
+    if !continues {
+        return Vec::new();
+    }
+    plans.iter().filter(|plan| plan.would_run && is_routine(plan) && !is_same_plan(plan, first)).cloned().collect()
+}
+
+/// Renders the follow-up plans and the terms of the consent.
+pub(super) fn render_follow_ups(follow_ups: &[OfferedPlanJson]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for plan in follow_ups {
+        lines.push(format!("THEN  {} on {}: {}", plan.playbook, plan.node, plan.steps.join(", ")));
+        if plan.unproven {
+            lines.push(plan::UNPROVEN_WARNING.to_owned());
+        }
+    }
+    if !follow_ups.is_empty() {
+        let minutes = CONSENT_TTL.as_secs() / 60;
+        lines.push(format!("One at a time, each only if it is still needed and passes all checks again. A harm, a pause or a new cause ends it. Your yes lasts {minutes} minutes."));
+    }
+    lines
+}
+
+impl RecoverSession<'_> {
+    /// Obtains consent to `plan` and its follow-up plans, or returns why it was not given.
+    pub(super) async fn confirm(&self, plan: &OfferedPlanJson, follow_ups: usize) -> Result<(), String> {
+        let args = self.args;
+        if let Some(node) = &args.confirm
+            && *node != plan.node
+        {
+            return Err(format!("the plan is for {}, and --confirm names {node}", plan.node));
+        }
+        let erases = plan.class == ActionClass::Erasing.name();
+        let needs_name = requires_node_name(args, plan);
+        if args.yes && (!needs_name || args.confirm.is_some()) {
+            return Ok(());
+        }
+        if !is_interactive(args) {
+            let class = &plan.class;
+            let node = &plan.node;
+            return Err(format!("an action that is {class} demands the node's name: say --confirm {node}"));
+        }
+        let prompt = format!("Run {} on {} of cluster {}", plan.playbook, plan.node, self.cluster);
+        let (question, accepted) = if needs_name && args.confirm.is_none() {
+            let impact = match (erases, args.pass_limits) {
+                (true, _) => "which takes the whole node down and erases what it keeps, volumes of pods too",
+                (false, true) => "past its limits",
+                (false, false) => "which takes the whole node down",
+            };
+            (format!("{prompt}, {impact}? Type the node's name to do it: "), vec![plan.node.as_str()])
+        } else {
+            let suffix = match follow_ups {
+                _ if is_read_only(plan) => ", which only saves logs and changes nothing".to_owned(),
+                0 => String::new(),
+                _ => format!(", and then {follow_ups} more as listed"),
+            };
+            (format!("{prompt}{suffix}? [y/N] "), vec!["y", "Y", "yes"])
+        };
+        let answer = plan::prompt_operator(&question).await;
+        if accepted.contains(&answer.trim()) { Ok(()) } else { Err("declined".to_owned()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_presentation::api;
+    use defib_presentation::api::{IncidentJson, OpenFindingJson, StateContext};
+    use serde_json::json;
+
+    use super::*;
+
+    fn offer(playbook: &str, node: &str, class: &str) -> OfferedPlanJson {
+        let offer = json!({
+            "playbook": playbook, "node": node, "called_for": null, "steps": ["restart"], "class": class, "would": true,
+            "passed": [], "holds": [], "limits": "", "verify": "", "fingerprint": "",
+        });
+        serde_json::from_value(offer).unwrap()
+    }
+
+    fn parse_args(line: &str) -> RecoverArgs {
+        #[derive(clap::Parser)]
+        struct TestCommandLine {
+            #[command(flatten)]
+            typed: RecoverArgs,
+        }
+        <TestCommandLine as clap::Parser>::parse_from(line.split(' ')).typed
+    }
+
+    /// Builds a cluster state with these root causes, each on a node.
+    fn state_with_roots(roots: &[(&str, &str)]) -> ClusterStateJson {
+        let mut state = api::build_cluster_state(StateContext::default(), None);
+        for (finding, scope) in roots {
+            let open =
+                json!({"finding": finding, "scope": scope, "layer": "", "since_ms": 0, "text": "", "explained_by": []});
+            let open: OpenFindingJson = serde_json::from_value(open).unwrap();
+            state.incidents.push(IncidentJson {
+                incident: String::new(),
+                root: open.key.clone(),
+                recurrence: None,
+                findings: Vec::new(),
+            });
+            state.findings.push(open);
+        }
+        state
+    }
+
+    #[test]
+    fn wait_message_names_the_plan_blocked_only_by_time() {
+        let blocked_plan = |node, unblocked_by| {
+            let blocker = json!({"check": "when", "text": "", "lifts": "", "lifted_by": unblocked_by});
+            OfferedPlanJson { blockers: vec![serde_json::from_value(blocker).unwrap()], ..offer("a", node, "service") }
+        };
+        let plans =
+            [blocked_plan("cp1", api::UnblockCategory::Operator), blocked_plan("cp2", api::UnblockCategory::Time)];
+        assert_eq!(plan::progress_message(&plans, true), "waiting until a may run on cp2; Ctrl-C ends this");
+    }
+
+    #[test]
+    fn consent_excludes_reboot_and_erase_and_plain_yes_covers_one_action() {
+        let plans =
+            ["service", "data", "harmless", "disruptive", "erasing", "novel"].map(|class| offer(class, "cp1", class));
+        let follow_ups = |line, first: usize| {
+            Vec::from_iter(
+                follow_up_plans(&parse_args(line), &plans[first], &plans).into_iter().map(|plan| plan.playbook),
+            )
+        };
+        assert_eq!(follow_ups("recover --yes --until-well", 0), ["data"]);
+        for (line, first) in [
+            ("recover --yes", 0),
+            ("recover --yes --until-well --confirm cp1", 0),
+            ("recover --yes --until-well --pass-limits", 0),
+            ("recover --yes --until-well", 2),
+            ("recover --yes --until-well", 3),
+        ] {
+            assert_eq!(follow_ups(line, first), [""; 0], "{line} {first}");
+        }
+    }
+
+    #[test]
+    fn consent_covers_each_printed_plan_once() {
+        let printed = offer("restart-kubelet", "cp1", "service");
+        let mut consent = OperatorConsent::new(vec![printed.clone()], &state_with_roots(&[]));
+        assert!(consent.covers(&printed) && !consent.covers(&offer("restart-kubelet", "cp2", "service")));
+        assert!(
+            !consent.covers(&OfferedPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
+            "after a reload"
+        );
+        consent.consume(&printed);
+        assert!(!consent.covers(&printed));
+    }
+
+    #[test]
+    fn consent_ends_on_new_cause_restart_or_expiry() {
+        let before = state_with_roots(&[("host-starved", "cp1")]);
+        let consent = OperatorConsent::new(Vec::new(), &before);
+        assert_eq!(consent.revocation(&state_with_roots(&[("host-starved", "cp2")])), None, "the same cause");
+        let mut frozen = state_with_roots(&[("host-starved", "cp1"), ("machine-frozen", "cp3")]);
+        assert_eq!(consent.revocation(&frozen), Some(ConsentRevocation::NewCause(frozen.findings[1].key.clone())));
+        frozen.findings[1].explained_by = vec![frozen.findings[0].key.clone()];
+        assert_eq!(consent.revocation(&frozen), None, "an effect");
+        assert_eq!(
+            consent.revocation(&ClusterStateJson { process: "other".to_owned(), ..before.clone() }),
+            Some(ConsentRevocation::Restarted)
+        );
+        assert_eq!(consent.revocation(&ClusterStateJson { as_of_ms: 1_799_000, ..before.clone() }), None);
+        assert_eq!(
+            consent.revocation(&ClusterStateJson { as_of_ms: 1_801_000, ..before }),
+            Some(ConsentRevocation::Expired)
+        );
+    }
+}

@@ -1,0 +1,286 @@
+//! Prints a diagnosis and a plan, and asks the operator.
+
+use std::io::Write;
+
+use defib_engine::action::ActionClass;
+use defib_engine::blocker::{BUDGET_GUARD, WHEN_CONDITION};
+use defib_presentation::api::{
+    ClusterStateJson, FindingKeyJson, HealthLevel, OfferedPlanJson, UnblockCategory, blocker_counts, distinct_blockers,
+    is_inapplicable,
+};
+use defib_presentation::report::blocked::lines_by_blocker;
+use defib_presentation::report::line;
+use defib_system::wall_clock;
+
+use super::RecoverOutcome;
+use crate::cli::CliExit;
+
+/// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
+pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
+    let observe_reasons = state.without_journal.iter().chain(&state.observe_only_reason);
+    let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
+    // If the cluster was never evaluated, the journal's state is unknown too.
+    if state.is_evaluated() && !state.journal_writable && state.without_journal.is_none() {
+        lines.push("  ! the journal does not answer: nothing is begun until it does".to_owned());
+    }
+    // An outage would hide this finding, and that is when the safety net is needed.
+    let broken =
+        state.findings.iter().filter(|finding| finding.key.finding == defib_engine::diagnosis::SAFETY_NET_BROKEN);
+    lines.extend(broken.map(|finding| format!("  ! {}", finding.text)));
+    if let Some(harm) = &state.harm {
+        let run = &harm.run;
+        let playbook = &harm.playbook;
+        let node = &harm.node;
+        lines.push(format!("  ! DEFIB HAS STOPPED ACTING here. After {run} ({playbook} on {node}): {}", harm.text));
+    }
+    for pause in &state.pauses {
+        let until = match pause.until_ms {
+            Some(until_ms) => wall_clock::format_date_time(until_ms),
+            None => "its file is gone".to_owned(),
+        };
+        let hint = if pause.kind == "command" { ". `defib resume` ends it" } else { "" };
+        lines.push(format!("  PAUSED  by {} until {until}: {}{hint}", pause.requested_by, pause.reason));
+    }
+    if let Some(proposal) = &state.proposal {
+        let until = wall_clock::format_date_time(proposal.until_ms);
+        lines.push(format!(
+            "  PROPOSED  {} on {} until {until}: `{}`",
+            proposal.playbook, proposal.node, proposal.approve_command
+        ));
+        if state.decisions.iter().any(|plan| plan.playbook == proposal.playbook && plan.unproven) {
+            lines.push(UNPROVEN_WARNING.to_owned());
+        }
+    }
+    // While the first line says that the VIP fails, no other line may say that it works.
+    let contradicts = state.vip_holder.is_some() && state.headline.state == HealthLevel::Outage;
+    if state.route.direct && !contradicts {
+        let since = state
+            .route
+            .direct_since_ms
+            .map_or(String::new(), |since| format!(", since {}", wall_clock::format_time(since)));
+        lines.push(match state.route.describe_access() {
+            _ if state.vip_holder.is_some() => "  route   the VIP works again".to_owned(),
+            Some(address) => format!("  route   the API works at {address}, and not at the VIP{since}"),
+            None => format!("  route   no API server is ready{since}"),
+        });
+    }
+    lines
+}
+
+/// The warning for a playbook that was never tested on real components.
+pub(crate) const UNPROVEN_WARNING: &str =
+    "    ! UNPROVEN: tested only in simulation, never on a real etcd, kubelet and API server";
+
+/// Renders a plan with every check.
+pub(crate) fn render_plan(plan: &OfferedPlanJson) -> Vec<String> {
+    let trigger = match &plan.trigger {
+        Some(finding) => format!("called for by {}", finding_label(finding)),
+        None => "no open finding calls for it".to_owned(),
+    };
+    let label = if plan.would_run { "PLAN" } else { "BLOCKED" };
+    let mut lines = vec![format!("{label}  {} on {}, {trigger} ({})", plan.playbook, plan.node, plan.class)];
+    if plan.unproven {
+        lines.push(UNPROVEN_WARNING.to_owned());
+    }
+    for (index, step) in plan.steps.iter().enumerate() {
+        lines.push(format!("    {}. {step}", index + 1));
+    }
+    for blocker in &plan.blockers {
+        lines.push(format!("    ✗ {}: {}; {}", blocker.check, blocker.text, blocker.unblock_text));
+    }
+    for passed in &plan.passed {
+        lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
+    }
+    lines.push(format!("    limits: {}", plan.limits));
+    lines.push(format!("    success: {}", plan.verify));
+    lines
+}
+
+/// Selects the plans that a command's arguments name.
+pub(crate) struct PlanFilter<'a> {
+    pub(crate) playbook: Option<&'a str>,
+    pub(crate) node: Option<&'a str>,
+    /// Include plans that no open finding calls for.
+    pub(crate) all: bool,
+}
+
+impl PlanFilter<'_> {
+    /// The plans to show in full, and the other plans that match. With a named playbook or node, all matching plans are
+    /// shown in full. With `all`, or without a name, only those that an open finding calls for are.
+    pub(crate) fn split(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
+        let has_filter = !self.all && (self.playbook.is_some() || self.node.is_some());
+        let matches = |plan: &OfferedPlanJson| {
+            self.playbook.is_none_or(|name| plan.playbook == name) && self.node.is_none_or(|name| plan.node == name)
+        };
+        plans.into_iter().filter(matches).partition(|plan| has_filter || plan.trigger.is_some())
+    }
+}
+
+/// Renders one line per plan, in the daemon's order: whether it would run, or its first blocker.
+pub(crate) fn render_all_plans<'a>(plans: impl Iterator<Item = &'a OfferedPlanJson>) -> Vec<String> {
+    let mut lines = vec!["Every playbook on every node, if a person asks:".to_owned()];
+    let mut heading = "";
+    for plan in plans {
+        let group = match (plan.would_run, &plan.trigger) {
+            (true, _) => "would run",
+            (false, Some(_)) => "called for, and blocked",
+            (false, None) => "no open finding calls for it",
+        };
+        if heading != group {
+            lines.push(format!("    {group}:"));
+            heading = group;
+        }
+        let more = match plan.blockers.len() {
+            0 | 1 => String::new(),
+            count => format!(" (and {} more)", count - 1),
+        };
+        let blocker = plan
+            .blockers
+            .first()
+            .map(|blocker| format!(": {}: {}{more}", blocker.check, blocker.text))
+            .unwrap_or_default();
+        lines.push(format!("        {} on {}{blocker}", plan.playbook, plan.node));
+    }
+    lines
+}
+
+/// Renders the blockers of the plans that an open finding calls for, closest to running first. Omits read-only
+/// playbooks, because they repair nothing.
+pub(crate) fn render_blocked(plans: &[OfferedPlanJson]) -> Vec<String> {
+    let mut relevant: Vec<&OfferedPlanJson> =
+        plans.iter().filter(|plan| !plan.would_run && is_relevant(plan)).collect();
+    relevant.sort_by_key(|plan| blocker_counts(&plan.blockers));
+    let blocked_plans =
+        relevant.iter().map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+    let mut lines = Vec::new();
+    if !relevant.is_empty() {
+        lines.push("BLOCKED (--playbook NAME shows every check)".to_owned());
+    }
+    for text in lines_by_blocker(blocked_plans) {
+        lines.push(format!("  {text}"));
+    }
+    lines
+}
+
+/// Returns whether the plan would change something here if it were not blocked.
+pub(crate) fn is_relevant(plan: &OfferedPlanJson) -> bool {
+    !is_inapplicable(&plan.blockers) && plan.class != ActionClass::Harmless.name()
+}
+
+/// The line that says how many plans are hidden, and that `--all` shows them.
+pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
+    match count {
+        0 => None,
+        1 => Some("1 other playbook is hidden: --all shows it".to_owned()),
+        _ => Some(format!("{count} other playbooks and nodes are hidden: --all shows them")),
+    }
+}
+
+fn finding_label(key: &FindingKeyJson) -> String {
+    line::finding_label(&key.finding, &key.scope)
+}
+
+/// The result if no plan can run: nothing is wrong, or everything is blocked.
+pub(super) fn no_plan_outcome(state: &ClusterStateJson, plans: &[OfferedPlanJson]) -> RecoverOutcome {
+    match (plans, state.headline.state) {
+        ([], HealthLevel::Healthy | HealthLevel::Risk) => {
+            let text = match &state.run {
+                Some(run) => format!("defib already runs {} on {}; nothing else is to be done", run.playbook, run.node),
+                None if state.headline.state == HealthLevel::Risk => {
+                    "nothing is wrong that a playbook repairs".to_owned()
+                }
+                None => "nothing is wrong".to_owned(),
+            };
+            RecoverOutcome::new(CliExit::Success, "nothing-to-do", text)
+        }
+        ([], HealthLevel::Unknown) => {
+            let text = format!("{} conditions are unknown; nothing was done", state.unknown.len());
+            RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
+        }
+        ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::new(
+            CliExit::Blocked,
+            "held",
+            "no playbook answers what is wrong, so an operator must act; nothing was done",
+        ),
+        // The operator named these plans, but no open finding calls for them.
+        (plans, HealthLevel::Healthy | HealthLevel::Risk) if plans.iter().all(|plan| plan.trigger.is_none()) => {
+            RecoverOutcome::new(CliExit::Success, "nothing-to-do", "nothing is wrong that it would answer")
+        }
+        (plans, _) => RecoverOutcome::new(CliExit::Blocked, "held", blocked_message(plans)),
+    }
+}
+
+/// Describes the plan that is closest to running, its blocker, and the option that overrides the blocker.
+fn blocked_message(plans: &[OfferedPlanJson]) -> String {
+    let nearest = plans.iter().min_by_key(|plan| (!is_relevant(plan), blocker_counts(&plan.blockers)));
+    let Some(plan) = nearest else { return "nothing was done".to_owned() };
+    let blocking = distinct_blockers(&plan.blockers);
+    let reason = blocking.first().map_or("", |blocker| blocker.text.as_str());
+    let blocked_only_by = |check: &str| {
+        blocking.iter().all(|blocker| blocker.check == check && blocker.unblocked_by == UnblockCategory::Time)
+    };
+    let hint = match (blocked_only_by(WHEN_CONDITION), blocked_only_by(BUDGET_GUARD)) {
+        (true, _) => ". To run it now, add --waive-for",
+        (_, true) => ". To run it past its limits, add --pass-limits",
+        _ => "",
+    };
+    format!("nothing was done. The nearest playbook, {} on {}, is blocked: {reason}{hint}", plan.playbook, plan.node)
+}
+
+/// Returns the progress message. It has no countdown, so that it does not change every second.
+pub(super) fn progress_message(plans: &[OfferedPlanJson], evaluated: bool) -> String {
+    let next = plans
+        .iter()
+        .find(|plan| plan.blockers.iter().all(|blocker| super::is_worth_waiting_for(blocker.unblocked_by, false)));
+    match next.or(plans.first()) {
+        Some(plan) if evaluated => waiting_message(plan),
+        _ => "asking every node, over every path".to_owned(),
+    }
+}
+
+pub(super) fn waiting_message(plan: &OfferedPlanJson) -> String {
+    format!("waiting until {} may run on {}; Ctrl-C ends this", plan.playbook, plan.node)
+}
+
+/// Prompts on the terminal. Discards earlier input, and treats unreadable input as no answer. Reads on a detached
+/// thread, so that other tasks continue.
+pub(super) async fn prompt_operator(question: &str) -> String {
+    let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
+    let _ = write!(std::io::stderr(), "{}", defib_formats::sanitize::escape_invisible(question))
+        .and_then(|()| std::io::stderr().flush());
+    let (answer_tx, answer_rx) = tokio::sync::oneshot::channel();
+    let reader = std::thread::Builder::new().name("question".to_owned()).spawn(move || {
+        let mut answer = String::new();
+        let _ = std::io::stdin().read_line(&mut answer);
+        let _ = answer_tx.send(answer);
+    });
+    match reader {
+        Ok(_) => answer_rx.await.unwrap_or_default(),
+        Err(_) => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::status::ClusterStatus;
+    use defib_presentation::api::{StateContext, WatchedCluster, state};
+
+    use super::*;
+
+    #[test]
+    fn reports_unresponsive_journal_only_after_evaluation() {
+        let has_notice = |status: Option<&ClusterStatus>| {
+            let frame = StateContext {
+                cluster: WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() },
+                mode: defib_engine::settings::OperatingMode::Act,
+                ..StateContext::default()
+            };
+            daemon_notices(&build_cluster_state(frame, status))
+                .iter()
+                .any(|line| line.contains("the journal does not answer"))
+        };
+        assert!(has_notice(Some(&ClusterStatus::default())));
+        assert!(!has_notice(Some(&ClusterStatus { journal_available: true, ..ClusterStatus::default() })));
+        assert!(!has_notice(None), "nothing was asked of it yet");
+    }
+}

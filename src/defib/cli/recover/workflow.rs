@@ -1,0 +1,303 @@
+//! The `recover` loop: plan, prompt and act, until the cluster is healthy or the consent has ended.
+
+use std::time::Duration;
+
+use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OfferedPlanJson};
+
+use super::consent::{self, DualTimestamp, OperatorConsent, is_read_only, is_same_plan};
+use super::{POLL_INTERVAL, RecoverOutcome, RecoverSession, RecoveryOptions, is_interactive, plan};
+use crate::cli::call::DaemonClientError;
+use crate::cli::{CliExit, OutputFormat, print_wrapped};
+
+/// How long to wait after an action for the cluster to become healthy or to allow the next action.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a plan may change between its choice and its start.
+const MAX_PLAN_CHANGES: usize = 20;
+
+/// What the command has done so far.
+#[derive(Default)]
+struct RecoverProgress {
+    /// The plan that was chosen last.
+    plan: Option<OfferedPlanJson>,
+    /// The plans that were started. None is offered twice.
+    started: Vec<OfferedPlanJson>,
+    runs: Vec<String>,
+    /// How the last run ended.
+    last_outcome: Option<RecoverOutcome>,
+    plan_changes: usize,
+}
+
+enum RecoverStep {
+    /// Show a plan and prompt. The flag is set if the plan changed after it was shown.
+    Prompt(Box<RecoveryOptions>, bool),
+    Finish(RecoverOutcome),
+}
+
+/// The result of requesting a run.
+enum RunRequestResult {
+    /// The run has finished. The flag is set if it recovered or helped.
+    Finished(RecoverOutcome, bool),
+    /// Nothing was started, and these are the plans now.
+    PlanChanged(Vec<OfferedPlanJson>),
+    Blocked(RecoverOutcome, Vec<OfferedPlanJson>),
+}
+
+impl RecoverProgress {
+    /// Returns the first runnable plan. In multi-step mode, repairs come before read-only plans.
+    fn choose_plan<'a>(&self, plans: &'a [OfferedPlanJson], multi_step: bool) -> Option<&'a OfferedPlanJson> {
+        let ready = plans
+            .iter()
+            .filter(|plan| plan.would_run && !self.started.iter().any(|started| is_same_plan(started, plan)));
+        ready.min_by_key(|plan| multi_step && is_read_only(plan))
+    }
+
+    /// Builds the outcome for stopping early. `exit` and `result` apply only if nothing has run.
+    fn stop_outcome(&self, exit: CliExit, result: &'static str, reason: &str) -> RecoverOutcome {
+        RecoverOutcome::new(
+            exit,
+            result,
+            format!("{reason}; nothing{} was done", if self.runs.is_empty() { "" } else { " more" }),
+        )
+    }
+}
+
+impl RecoverSession<'_> {
+    /// Runs the whole command, from the diagnosis to the final message.
+    pub(super) async fn run(&self) -> CliExit {
+        let mut initial = match self.diagnose().await {
+            Ok(options) => options,
+            Err(error) => return self.report_lost_daemon(&error),
+        };
+        let mut progress = RecoverProgress::default();
+        let mut step = RecoverStep::Prompt(Box::new(initial.clone()), false);
+        let mut outcome = loop {
+            step = match step {
+                RecoverStep::Finish(outcome) => break outcome,
+                RecoverStep::Prompt(options, changed) => {
+                    if progress.runs.is_empty() {
+                        initial.clone_from(&options);
+                    }
+                    match self.prompt_and_run(*options, changed, &mut progress).await {
+                        Ok(step) => step,
+                        Err(error) if progress.runs.is_empty() => return self.report_lost_daemon(&error),
+                        Err(error) => {
+                            RecoverStep::Finish(RecoverOutcome::new(CliExit::Unknown, "cannot-tell", error.to_string()))
+                        }
+                    }
+                }
+            };
+        };
+        if !progress.runs.is_empty() {
+            outcome = outcome.with_cluster_state(self.fetch_state().await.ok(), self.args.is_multi_step());
+        }
+        self.print_outcome(outcome, &initial, progress.plan, progress.runs)
+    }
+
+    /// Shows the plan, prompts once, and runs what the consent covers.
+    async fn prompt_and_run(
+        &self,
+        options: RecoveryOptions,
+        changed: bool,
+        progress: &mut RecoverProgress,
+    ) -> Result<RecoverStep, DaemonClientError> {
+        let chosen = progress.choose_plan(&options.plans, self.args.is_multi_step()).cloned();
+        self.print_plan(&options, chosen.as_ref(), changed);
+        let Some(plan) = chosen else {
+            return Ok(RecoverStep::Finish(plan::no_plan_outcome(&options.state, &options.plans)));
+        };
+        progress.plan = Some(plan.clone());
+        let mut covered = consent::follow_up_plans(self.args, &plan, &options.plans);
+        covered.retain(|candidate| !progress.started.iter().any(|started| is_same_plan(candidate, started)));
+        if self.args.output == OutputFormat::Text {
+            print_wrapped(consent::render_follow_ups(&covered).into_iter());
+        }
+        if self.args.dry_run {
+            let OfferedPlanJson { playbook, node, .. } = &plan;
+            let text = format!("every check passes: defib would run {playbook} on {node}. Nothing was changed");
+            return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Success, "would", text)));
+        }
+        // Consent given on the command line applied to the earlier plan.
+        if changed && (self.args.yes || !is_interactive(self.args)) {
+            let text = "the plan changed after it was chosen; nothing was done, ask again";
+            return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Blocked, "held", text)));
+        }
+        let follow_ups = covered.len();
+        covered.insert(0, plan.clone());
+        let mut consent = OperatorConsent::new(covered, &options.state);
+        if let Err(reason) = self.confirm(&plan, follow_ups).await {
+            let exit = if is_interactive(self.args) { CliExit::Blocked } else { CliExit::UsageError };
+            return Ok(RecoverStep::Finish(progress.stop_outcome(exit, "declined", &reason)));
+        }
+        // The prompt may have been open for a long time.
+        if self.args.is_multi_step()
+            && let Some(revocation) = consent.revocation(&self.fetch_state().await?)
+        {
+            return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &revocation.to_string())));
+        }
+        match self.request_run(&plan, &options.state, progress).await? {
+            RunRequestResult::PlanChanged(plans) => {
+                Ok(RecoverStep::Prompt(Box::new(options.with_plans(self.split_plans(plans))), true))
+            }
+            RunRequestResult::Blocked(outcome, plans) => {
+                if !plans.is_empty() {
+                    self.print_plan(&options.with_plans(self.split_plans(plans)), None, true);
+                }
+                Ok(RecoverStep::Finish(outcome))
+            }
+            RunRequestResult::Finished(outcome, helped) if helped && self.args.is_multi_step() => {
+                consent.consume(&plan);
+                progress.last_outcome = Some(outcome);
+                self.run_follow_ups(consent, progress).await
+            }
+            RunRequestResult::Finished(outcome, _) => Ok(RecoverStep::Finish(outcome)),
+        }
+    }
+
+    /// After an action that helped, runs the other covered plans as they become ready and waits for the cluster.
+    async fn run_follow_ups(
+        &self,
+        mut consent: OperatorConsent,
+        progress: &mut RecoverProgress,
+    ) -> Result<RecoverStep, DaemonClientError> {
+        let mut idle_since: Option<DualTimestamp> = None;
+        let mut last_message = String::new();
+        loop {
+            let options = self.fetch_options().await?;
+            let state = &options.state;
+            if let Some(revocation) = consent.revocation(state) {
+                let reason = revocation.to_string();
+                return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
+            }
+            let next = options.plans.iter().find(|plan| plan.would_run && consent.covers(plan));
+            if let Some(plan) = next
+                && state.run.is_none()
+                && progress.plan_changes < MAX_PLAN_CHANGES
+            {
+                progress.plan = Some(plan.clone());
+                match self.request_run(plan, state, progress).await? {
+                    RunRequestResult::Finished(outcome, false) => return Ok(RecoverStep::Finish(outcome)),
+                    RunRequestResult::Finished(outcome, true) => {
+                        consent.consume(plan);
+                        progress.last_outcome = Some(outcome);
+                        idle_since = None;
+                    }
+                    RunRequestResult::PlanChanged(_) | RunRequestResult::Blocked(..) => progress.plan_changes += 1,
+                }
+                continue;
+            }
+            let awaited = options.plans.iter().find(|plan| !plan.would_run && consent.should_await(plan, state));
+            let busy = awaited.is_some() || state.run.is_some();
+            if !busy && matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
+                return Ok(RecoverStep::Finish(
+                    progress.last_outcome.take().unwrap_or_else(|| plan::no_plan_outcome(state, &[])),
+                ));
+            }
+            let uncovered =
+                progress.choose_plan(&options.plans, true).filter(|plan| !is_read_only(plan) && !consent.covers(plan));
+            if !busy && uncovered.is_some() && !self.args.yes {
+                self.print_text("");
+                return Ok(RecoverStep::Prompt(Box::new(options), false));
+            }
+            if busy || idle_since.is_none() {
+                idle_since = Some(DualTimestamp::from_state(state));
+            }
+            let settle_timeout = self.args.wait.unwrap_or(SETTLE_TIMEOUT);
+            if !busy && idle_since.is_some_and(|since| since.elapsed(state) >= settle_timeout) {
+                let reason = match uncovered {
+                    Some(plan) => {
+                        format!("{} on {} was not in the plan, and needs a new yes", plan.playbook, plan.node)
+                    }
+                    None => "no other playbook can run now".to_owned(),
+                };
+                return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
+            }
+            let text = match awaited {
+                Some(awaited) => plan::waiting_message(awaited),
+                None => "waiting for the cluster to get well; Ctrl-C ends this".to_owned(),
+            };
+            self.print_progress(&mut last_message, text);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Requests one run and follows it. The daemon evaluates every guard again.
+    async fn request_run(
+        &self,
+        plan: &OfferedPlanJson,
+        state: &ClusterStateJson,
+        progress: &mut RecoverProgress,
+    ) -> Result<RunRequestResult, DaemonClientError> {
+        let after = self.latest_revision().await;
+        self.run_requested.set(true);
+        let answer = self.client.send_command("recover", &self.build_request(Some(plan), false)).await?;
+        let (exit, result) = match answer.outcome {
+            CommandOutcome::Started => {
+                let run = answer.run.unwrap_or_default();
+                let (outcome, helped) = self.follow_run(&run, after, &state.process).await;
+                progress.started.push(plan.clone());
+                progress.runs.push(run);
+                return Ok(RunRequestResult::Finished(outcome, helped));
+            }
+            CommandOutcome::PlanChanged => {
+                self.run_requested.set(!progress.runs.is_empty());
+                return Ok(RunRequestResult::PlanChanged(answer.plans));
+            }
+            CommandOutcome::Unknown => {
+                return Ok(RunRequestResult::Finished(
+                    RecoverOutcome::new(CliExit::Unknown, "cannot-tell", answer.text),
+                    false,
+                ));
+            }
+            CommandOutcome::Blocked | CommandOutcome::Refused => (CliExit::Blocked, "held"),
+            CommandOutcome::NothingToDo | CommandOutcome::Done | CommandOutcome::Preview => {
+                (CliExit::Success, "nothing-to-do")
+            }
+        };
+        Ok(RunRequestResult::Blocked(RecoverOutcome::new(exit, result, answer.text), answer.plans))
+    }
+}
+
+impl RecoverOutcome {
+    /// Adjusts the outcome to the current cluster state. In multi-step mode the state decides. After a single action, a
+    /// run that resolved its own finding still fails if the outage continues.
+    fn with_cluster_state(self, after: Option<ClusterStateJson>, multi_step: bool) -> RecoverOutcome {
+        let level = after.as_ref().map(|after| after.headline.state);
+        let (exit, result) = match level {
+            _ if self.exit == CliExit::Unknown => (self.exit, self.result),
+            Some(HealthLevel::Healthy | HealthLevel::Risk) if multi_step => (CliExit::Success, "recovered"),
+            Some(HealthLevel::Unknown) | None if multi_step => (CliExit::Unknown, "cannot-tell"),
+            Some(level) if multi_step => (CliExit::from_level(level, false), "not-recovered"),
+            Some(HealthLevel::Outage) if self.result == "recovered" => (CliExit::Unhealthy, "not-recovered"),
+            Some(HealthLevel::Outage) if self.exit == CliExit::Success => (CliExit::Unhealthy, self.result),
+            _ => (self.exit, self.result),
+        };
+        let suffix = if level == Some(HealthLevel::Outage) { ". The outage goes on" } else { "" };
+        RecoverOutcome { exit, result, text: self.text + suffix, after: after.map(Box::new) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_presentation::api;
+    use defib_presentation::api::StateContext;
+
+    use super::*;
+
+    #[test]
+    fn exit_code_reflects_ongoing_outage_and_multi_step_state() {
+        let result_for = |level, multi_step| {
+            let mut after = api::build_cluster_state(StateContext::default(), None);
+            after.headline.state = level;
+            let outcome =
+                RecoverOutcome::new(CliExit::Success, "recovered", "gone").with_cluster_state(Some(after), multi_step);
+            (outcome.exit, outcome.result)
+        };
+        for multi_step in [false, true] {
+            assert_eq!(result_for(HealthLevel::Healthy, multi_step), (CliExit::Success, "recovered"));
+            assert_eq!(result_for(HealthLevel::Outage, multi_step), (CliExit::Unhealthy, "not-recovered"));
+        }
+        assert_eq!(result_for(HealthLevel::Degraded, false), (CliExit::Success, "recovered"));
+        assert_eq!(result_for(HealthLevel::Degraded, true), (CliExit::Degraded, "not-recovered"));
+        assert_eq!(result_for(HealthLevel::Unknown, true), (CliExit::Unknown, "cannot-tell"));
+    }
+}

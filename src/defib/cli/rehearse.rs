@@ -1,0 +1,521 @@
+//! `defib rehearse`: runs the whole program against a simulated outage. Works on any system, without root.
+//!
+//! All output is labelled as a model: the text, the dashboard and the JSON, as well as `status`, `history` and
+//! `explain` on its journal and `replay` on its recordings. Commands that would probe or act on a cluster refuse and
+//! say why. Nothing here can reach a real cluster.
+
+mod list;
+mod verdict;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use defib_config::{ReceiverConfig, playbook};
+use defib_engine::playbook::Playbook;
+use defib_engine::proof::PlaybookProof;
+use defib_engine::settings::OperatingMode;
+use defib_engine::time::UnixMs;
+use defib_formats::yaml::did_you_mean;
+use defib_journal::RecordBody;
+use defib_presentation::report::timeline::{TimelineBuilder, TimelineEntry};
+use defib_presentation::report::{COLUMNS, line, with_invocation, wrap};
+use defib_simulator::observer::ModelEvent;
+use defib_simulator::scenario::Scenario;
+use defib_simulator::{scenario, world};
+use defib_system::private_files;
+use serde_json::json;
+use verdict::RehearsalVerdict;
+
+use super::{
+    CliExit, OutputFormat, build_runtime, init_logging, print_error, print_error_chain, print_json, print_styled,
+    shell_quote,
+};
+use crate::daemon::rehearsal::{self, RehearsalConfig, RehearsalEvent, RehearsalResult};
+use crate::{compose, file_checks};
+
+/// Default wall-clock duration of a rehearsal.
+const DEFAULT_DURATION_SECS: f64 = 10.0;
+/// At a higher speed, an outage may be over before anybody is notified.
+const MAX_NOTIFY_SPEED: f64 = 10.0;
+/// The usual time from the last cue to the end of a story.
+const STORY_TAIL_SECS: f64 = 60.0;
+/// The simulated cluster's configuration, next to its journal.
+const CONFIG_FILE: &str = "defib.yaml";
+const MAX_JSON_LINES: usize = 20_000;
+/// The column of the text, after the time and the source.
+const TEXT_INDENT: usize = 20;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib rehearse                          incident-a, in about ten seconds\n  \
+    defib rehearse --list                   all stories, by what people notice\n  \
+    defib rehearse --mode observe           defib only says what it would do\n  \
+    defib rehearse --mode ask               practise `defib approve`\n  \
+    defib rehearse incident-b --keep        with the dashboard, until Ctrl-C\n  \
+    defib rehearse --playbooks DIR          try your own playbooks\n  \
+    defib rehearse vip-lost --notify        with messages to your phone\n  \
+    defib rehearse --speed max --output json | jq .verdict\n\n\
+    Nothing of it is real: a modelled cluster in virtual time, and no figure is a measurement.\n\n\
+    Exit codes: 0 the API works at the end, and defib found what the story is about; 1 otherwise; \
+    2 misuse, or a mistake in a playbook; 4 the rehearsal was stopped early")]
+pub(super) struct RehearseArgs {
+    /// What is rehearsed: incident-a, incident-b, back-off, vip-lost, or any fault (--list)
+    #[arg(value_name = "STORY", default_value = "incident-a")]
+    story: String,
+    /// List everything that can be rehearsed
+    #[arg(long)]
+    list: bool,
+    /// How many virtual seconds pass in a second, or `max` (default: the story takes about ten seconds)
+    #[arg(long, value_name = "N|max", value_parser = parse_speed)]
+    speed: Option<RehearsalSpeed>,
+    /// A folder of playbooks that add to the shipped ones, or replace them by name
+    #[arg(long, value_name = "DIR")]
+    playbooks: Option<PathBuf>,
+    /// Whether defib may act on the model. While it asks, time runs no faster than real time, except with --speed max
+    #[arg(long, value_enum, default_value_t = RehearsalModeArg::Act)]
+    mode: RehearsalModeArg,
+    /// The same number gives the same rehearsal
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// Keep the journal in this folder, which must be empty or missing; `status` and `history` can read it afterwards
+    #[arg(long, value_name = "DIR")]
+    journal: Option<PathBuf>,
+    /// Serve the dashboard at this address (with --keep, the default is a free port)
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    listen: Option<SocketAddr>,
+    /// Go on after the end, in real time, until Ctrl-C
+    #[arg(long)]
+    keep: bool,
+    /// Send messages about it to the receivers under `notify:` in your defib.yaml. They say REHEARSAL
+    #[arg(long)]
+    notify: bool,
+    /// Also tell which playbooks are blocked, and by what
+    #[arg(long)]
+    holds: bool,
+    /// Show every line of the journal instead of the story
+    #[arg(long)]
+    all: bool,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum RehearsalSpeed {
+    Max,
+    Factor(f64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum RehearsalModeArg {
+    Observe,
+    Ask,
+    Act,
+}
+
+impl From<RehearsalModeArg> for OperatingMode {
+    fn from(mode: RehearsalModeArg) -> OperatingMode {
+        match mode {
+            RehearsalModeArg::Observe => OperatingMode::Observe,
+            RehearsalModeArg::Ask => OperatingMode::Ask,
+            RehearsalModeArg::Act => OperatingMode::Act,
+        }
+    }
+}
+
+fn parse_speed(text: &str) -> Result<RehearsalSpeed, String> {
+    if text == "max" {
+        return Ok(RehearsalSpeed::Max);
+    }
+    match text.trim_end_matches('x').parse::<f64>() {
+        Ok(factor) if (0.1..=100_000.0).contains(&factor) => Ok(RehearsalSpeed::Factor(factor)),
+        _ => Err("a number from 0.1 to 100000, or max".to_owned()),
+    }
+}
+
+pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
+    if args.list {
+        return list::main(args.output);
+    }
+    let name = &args.story;
+    let Some(story) = scenario::find(name) else {
+        let names: Vec<String> = scenario::all().into_iter().map(|story| story.name).collect();
+        let hint = did_you_mean(name, names.iter().map(String::as_str));
+        let hint = hint.unwrap_or_else(|| "defib rehearse --list shows all".to_owned());
+        print_error(&format!("defib: no story {name}; {hint}"));
+        return CliExit::UsageError;
+    };
+    let playbooks = match playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, args.playbooks.as_deref()) {
+        Ok(playbooks) => playbooks,
+        Err(problems) => {
+            print_error(&problems.to_string());
+            return CliExit::UsageError;
+        }
+    };
+    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
+        print_error(&format!("defib: {text}"));
+    }
+    compose::superseded_warnings(&playbooks).for_each(|text| print_error(&format!("defib: {text}")));
+    if let Some(address) = args.listen
+        && !address.ip().is_loopback()
+    {
+        print_error(&format!("defib: {address} is no address of the loopback: --listen 127.0.0.1:PORT"));
+        return CliExit::UsageError;
+    }
+    let notify = match notify_receivers(args, config) {
+        Ok(notify) => notify,
+        Err(reason) => {
+            print_error(&reason);
+            return CliExit::UsageError;
+        }
+    };
+    let is_allowed =
+        |candidate: &&Playbook| !candidate.is_manual_only() && playbook::superseded_by(&playbooks, candidate).is_none();
+    let allowed: Vec<_> = playbooks.iter().filter(is_allowed).map(|playbook| playbook.name.clone()).collect();
+    let dir = match RehearsalDir::create(args, &allowed) {
+        Ok(dir) => dir,
+        Err(reason) => {
+            print_error(&format!("defib: {reason}"));
+            return CliExit::UsageError;
+        }
+    };
+    let listen = match args.listen {
+        None if args.keep => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
+        listen => listen,
+    };
+    let mut settings = world::model_settings(3, args.mode.into(), playbooks);
+    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
+    if story.on_hypervisor.is_some() {
+        world::enable_hypervisor_probes(&mut settings);
+    }
+    let rehearsal = RehearsalConfig {
+        settings,
+        journal: dir.path.clone(),
+        listen,
+        speed: speed_factor(args.speed, &story, !notify.is_empty()),
+        seed: args.seed,
+        keep: args.keep,
+        notify,
+        story,
+    };
+    run_rehearsal(args, &rehearsal, &dir)
+}
+
+/// Returns virtual seconds per real second. `None` means as fast as possible.
+fn speed_factor(speed: Option<RehearsalSpeed>, story: &Scenario, notifies: bool) -> Option<f64> {
+    match speed {
+        None => {
+            let default = ((story.duration().as_secs_f64() + STORY_TAIL_SECS) / DEFAULT_DURATION_SECS).round();
+            Some(if notifies { default.min(MAX_NOTIFY_SPEED) } else { default })
+        }
+        Some(RehearsalSpeed::Factor(factor)) => Some(factor),
+        Some(RehearsalSpeed::Max) => None,
+    }
+}
+
+/// Returns the receivers for `--notify`. Excludes heartbeats and Alertmanager, which are for real clusters.
+fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConfig>, String> {
+    if !args.notify {
+        return Ok(Vec::new());
+    }
+    let too_fast = match args.speed {
+        Some(RehearsalSpeed::Max) => true,
+        Some(RehearsalSpeed::Factor(factor)) => factor > MAX_NOTIFY_SPEED,
+        None => false,
+    };
+    if too_fast {
+        return Err(
+            "defib: --notify needs --speed 10 or less: a faster outage is over before anybody is told".to_owned()
+        );
+    }
+    let config = defib_config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
+    let receivers: Vec<ReceiverConfig> = config.receivers.iter().filter_map(ReceiverConfig::for_rehearsal).collect();
+    for receiver in &receivers {
+        if let Some(fault) = file_checks::check_receiver(&config, receiver).into_iter().next() {
+            return Err(fault.to_string());
+        }
+    }
+    if receivers.is_empty() {
+        return Err(format!("defib: {} names no receiver that people read under `notify:`", file.display()));
+    }
+    Ok(receivers)
+}
+
+fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> CliExit {
+    init_logging("warn");
+    let harmless = rehearsal.settings.playbooks.iter().filter(|playbook| playbook.proof == PlaybookProof::Harmless);
+    let harmless = harmless.map(|playbook| playbook.name.clone()).collect();
+    let mut printer = RehearsalPrinter {
+        is_text: args.output == OutputFormat::Text,
+        command_prefix: format!("defib --config {}", shell_quote(&dir.config_path())),
+        timeline: if args.all { None } else { Some(TimelineBuilder::new(harmless, args.holds)) },
+        lines: Vec::new(),
+        pending_proposal: None,
+        verdict: None,
+    };
+    for line in render_header(rehearsal, dir) {
+        printer.print_raw(&line);
+    }
+    let runtime = match build_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return exit,
+    };
+    let result = runtime.block_on(rehearsal::run_rehearsal(rehearsal.clone(), |at, event| match event {
+        RehearsalEvent::Listening(address) => {
+            printer.print_raw(&format!("       the dashboard: http://{address}/ (it says that it is a model, too)"));
+        }
+        RehearsalEvent::Finished(played) => printer.verdict = Some(printer.finish(rehearsal, played, dir)),
+        RehearsalEvent::Proposed(run) => printer.pending_proposal = Some(run.to_owned()),
+        event => printer.handle_event(at, event),
+    }));
+    runtime.shutdown_timeout(std::time::Duration::from_millis(100));
+    if let Err(error) = result {
+        print_error_chain(&error);
+        return CliExit::UsageError;
+    }
+    let Some(verdict) = printer.verdict else { return CliExit::Unknown };
+    let keeps_journal = args.journal.is_some();
+    if keeps_journal && args.output == OutputFormat::Text {
+        let config = shell_quote(&dir.config_path());
+        print_styled(&format!("\nNEXT   defib --config {config} report"));
+        print_styled(&format!("       defib --config {config} history"));
+    }
+    if args.output == OutputFormat::Json {
+        let mut value = json!({
+            "version": defib_presentation::api::API_VERSION, "model": true, "story": rehearsal.story.name, "seed": rehearsal.seed,
+            "mode": rehearsal.settings.mode.to_string(), "lines": printer.lines, "verdict": verdict,
+        });
+        if keeps_journal && let Some(fields) = value.as_object_mut() {
+            fields.insert("journal".to_owned(), json!(dir.path.display().to_string()));
+        }
+        return print_json(&value).max(verdict.exit_code());
+    }
+    verdict.exit_code()
+}
+
+fn evaluate_rehearsal(rehearsal: &RehearsalConfig, played: &RehearsalResult) -> RehearsalVerdict {
+    // The baseline is the same story and seed without actions. The difference is the effect of defib.
+    let baseline = rehearsal::simulate_baseline(&rehearsal.story, rehearsal.seed);
+    RehearsalVerdict::new(&rehearsal.story, rehearsal.settings.mode, played, &baseline)
+}
+
+/// Prints the rehearsal as it happens, and collects the lines for the JSON.
+struct RehearsalPrinter {
+    is_text: bool,
+    /// How to call `defib` for this rehearsal.
+    command_prefix: String,
+    /// `None` with `--all`: every journal line is printed as it is.
+    timeline: Option<TimelineBuilder>,
+    lines: Vec<serde_json::Value>,
+    /// The run that awaits approval, until its record arrives.
+    pending_proposal: Option<String>,
+    verdict: Option<RehearsalVerdict>,
+}
+
+impl RehearsalPrinter {
+    /// Handles one event: as a narrative timeline for text output, line by line for JSON and `--all`.
+    fn handle_event(&mut self, at: UnixMs, event: RehearsalEvent<'_>) {
+        if let RehearsalEvent::Record(record) = event
+            && let RecordBody::Announced(announcement) = &record.body
+            && self.is_text
+            && self.pending_proposal.take_if(|run| *run == announcement.run).is_some()
+        {
+            return self.prompt_approval(
+                at,
+                &announcement.run,
+                &format!("{} on {}", announcement.playbook, announcement.node),
+            );
+        }
+        if self.is_text
+            && let Some(timeline) = &mut self.timeline
+        {
+            match event {
+                RehearsalEvent::Cue(cue) => timeline.on_cue(at, cue.injects, &cue.text),
+                RehearsalEvent::ModelChange(ModelEvent::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
+                RehearsalEvent::ModelChange(ModelEvent::Quorum(leader)) => timeline.on_quorum(at, leader.as_deref()),
+                RehearsalEvent::ModelChange(ModelEvent::BackOff(node, wait)) => timeline.on_backoff(at, node, *wait),
+                RehearsalEvent::Record(record) => timeline.record(record),
+                RehearsalEvent::Action(_)
+                | RehearsalEvent::Listening(_)
+                | RehearsalEvent::Proposed(_)
+                | RehearsalEvent::Finished(_) => {}
+            }
+            let ready = timeline.drain_settled(at);
+            return ready.iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
+        }
+        match event {
+            RehearsalEvent::Cue(cue) => self.emit_line(at, "model", &cue.to_string()),
+            RehearsalEvent::Action(text) => self.emit_line(at, "model", text),
+            RehearsalEvent::ModelChange(change) => self.emit_line(at, "model", &change.to_string()),
+            RehearsalEvent::Record(record) => {
+                if let Some(line) = line::from_body(&record.body) {
+                    self.emit_line(UnixMs(record.at_ms), "defib", &line.to_string());
+                }
+            }
+            RehearsalEvent::Listening(_) | RehearsalEvent::Proposed(_) | RehearsalEvent::Finished(_) => {}
+        }
+    }
+
+    /// Prints the approval prompt immediately. The command is never wrapped.
+    fn prompt_approval(&mut self, at: UnixMs, run: &str, proposal: &str) {
+        if let Some(timeline) = &mut self.timeline {
+            for entry in timeline.drain_all() {
+                print_timeline_entry(&entry, &self.command_prefix);
+            }
+        }
+        let line = format!(
+            "{}  defib    proposes {proposal}, and waits for you. Type this in a second terminal:",
+            format_elapsed(at)
+        );
+        wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
+        print_styled(&format!("\n       {} approve {run}\n", self.command_prefix));
+    }
+
+    /// Prints the verdict and, with `--keep`, the commands to inspect the running rehearsal.
+    fn finish(
+        &mut self,
+        rehearsal: &RehearsalConfig,
+        played: &RehearsalResult,
+        dir: &RehearsalDir,
+    ) -> RehearsalVerdict {
+        let verdict = evaluate_rehearsal(rehearsal, played);
+        if self.is_text
+            && let Some(timeline) = &mut self.timeline
+        {
+            timeline.drain_all().iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
+            let hidden = timeline.omitted;
+            self.print_raw(&format!("{:>9}  ({hidden} smaller events are not shown; --all shows them)", ""));
+        }
+        // A finished simulation takes no commands, and its directory may be gone. Show the steps for a real cluster.
+        for line in verdict.render(if rehearsal.keep { &self.command_prefix } else { "defib" }) {
+            self.print_raw(&line);
+        }
+        if rehearsal.keep {
+            let config = shell_quote(&dir.config_path());
+            self.print_raw("\nMODEL  it goes on, a second a second, until Ctrl-C");
+            self.print_raw(&format!("       defib --config {config} top"));
+            self.print_raw(&format!("       defib --config {config} explain"));
+            self.print_raw(&format!("       defib --config {config} dashboard"));
+        }
+        verdict
+    }
+
+    fn print_raw(&self, line: &str) {
+        if self.is_text {
+            print_styled(line);
+        }
+    }
+
+    fn emit_line(&mut self, at: UnixMs, source: &str, text: &str) {
+        if self.is_text {
+            let line = format!("{}  {source} | {text}", format_elapsed(at));
+            wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
+        } else if self.lines.len() < MAX_JSON_LINES {
+            let since = rehearsal::since_first_cue(at);
+            let after_ms = since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+            self.lines.push(json!({"after_ms": after_ms, "who": source, "text": text}));
+        }
+    }
+}
+
+fn print_timeline_entry(entry: &TimelineEntry, command_prefix: &str) {
+    let line =
+        format!("{}  {:<7}  {}", format_elapsed(entry.at), entry.actor, with_invocation(&entry.text, command_prefix));
+    wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
+}
+
+/// Formats the time since the first fault.
+fn format_elapsed(at: UnixMs) -> String {
+    let elapsed = match rehearsal::since_first_cue(at) {
+        Some(since) => format!("{:.1} s", since.as_secs_f64()),
+        None => "-".to_owned(),
+    };
+    format!("{elapsed:>9}")
+}
+
+fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String> {
+    let Scenario { name, description, .. } = &rehearsal.story;
+    let speed =
+        rehearsal.speed.map_or("as fast as it goes".to_owned(), |speed| format!("{speed} virtual seconds a second"));
+    let mode = rehearsal.settings.mode;
+    let seed = rehearsal.seed;
+    let text = [
+        format!("MODEL  {name}: {description}."),
+        "       Three modelled nodes in virtual time, watched by the real program. No figure is a measurement."
+            .to_owned(),
+        format!("       Mode {mode}, seed {seed}, {speed}. Times count from the first fault."),
+        "       Here all playbooks are allowed, also unproven ones. On your cluster only those run that you allow."
+            .to_owned(),
+    ];
+    let mut lines: Vec<String> = text.iter().flat_map(|line| wrap(line, 7, COLUMNS)).collect();
+    if mode == OperatingMode::Ask && rehearsal.speed.is_some() {
+        lines.push("       While defib waits for your approval, a second takes a second.".to_owned());
+    }
+    lines.push("       While it runs, you can type in a second terminal:".to_owned());
+    lines.push(format!("       defib --config {} top", shell_quote(&dir.config_path())));
+    lines.push("       Slower, and with files that stay:".to_owned());
+    lines.push(format!("       defib rehearse {name} --speed 10 --journal DIR\n"));
+    lines.push("The cluster is healthy at first. The first fault comes in a few seconds.\n".to_owned());
+    lines
+}
+
+/// The directory of the journal and its configuration. A temporary directory is removed on drop.
+struct RehearsalDir {
+    path: PathBuf,
+    is_temporary: bool,
+}
+
+impl RehearsalDir {
+    fn create(args: &RehearseArgs, allowed: &[String]) -> Result<RehearsalDir, String> {
+        let is_temporary = args.journal.is_none();
+        let path = match &args.journal {
+            Some(path) => std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?,
+            None => std::env::temp_dir().join(format!("defib-rehearsal-{}", std::process::id())),
+        };
+        let to_message = |error: std::io::Error| format!("cannot keep the journal in {}: {error}", path.display());
+        if !is_temporary && path.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+            return Err(format!("{} is not empty: a model's journal lies alone; name another folder", path.display()));
+        }
+        std::fs::DirBuilder::new().recursive(!is_temporary).mode(0o700).create(&path).map_err(to_message)?;
+        let dir = RehearsalDir { path, is_temporary };
+        let text = render_config(args, allowed)?;
+        let to_message = |error: std::io::Error| format!("cannot write {}: {error}", dir.config_path().display());
+        private_files::write_atomic(&dir.config_path(), &text).map_err(to_message)?;
+        Ok(dir)
+    }
+
+    fn config_path(&self) -> PathBuf {
+        self.path.join(CONFIG_FILE)
+    }
+}
+
+impl Drop for RehearsalDir {
+    fn drop(&mut self) {
+        if self.is_temporary {
+            let _ = std::fs::remove_dir_all(&self.path);
+        }
+    }
+}
+
+/// Renders the configuration through which `status`, `history` and `explain` find the simulation's journal and socket.
+/// It has no credentials.
+fn render_config(args: &RehearseArgs, allowed: &[String]) -> Result<String, String> {
+    let mode = OperatingMode::from(args.mode);
+    let mut text = format!(
+        "# Written by `defib rehearse`: the way to a model's journal, for status and history, and for explain while it goes on. Nothing in it is real.\n\
+         mode: {mode}\njournal: .\n"
+    );
+    if let Some(playbooks) = &args.playbooks {
+        let absolute = |dir: &Path| std::path::absolute(dir).map_err(|error| format!("{}: {error}", dir.display()));
+        text.push_str(&format!("playbooks: {}\n", json!(absolute(playbooks)?.display().to_string())));
+    }
+    let nodes: Vec<_> = (1..=3).map(|number| format!("{{ name: cp{number}, address: 192.0.2.{number} }}")).collect();
+    text.push_str(&format!(
+        "clusters:\n  - name: {}\n    vip: 192.0.2.100\n    arm-unproven: [{}]\n    nodes: [{}]\n",
+        world::CLUSTER,
+        allowed.join(", "),
+        nodes.join(", ")
+    ));
+    Ok(text)
+}

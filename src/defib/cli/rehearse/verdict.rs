@@ -1,0 +1,567 @@
+//! Computes a rehearsal's verdict from the simulation's true state and defib's own records. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use defib_engine::finding::Severity;
+use defib_engine::settings::OperatingMode;
+use defib_engine::time::UnixMs;
+use defib_journal::body::{ConditionChange, IncidentBody, OutcomeBody};
+use defib_journal::{NewRecord, RecordBody};
+use defib_presentation::api::{ClusterHeadline, HealthLevel};
+use defib_presentation::report::{COLUMNS, finding_title, is_underlying_cause, with_invocation, wrap};
+use defib_simulator::scenario::Scenario;
+use serde::Serialize;
+
+use super::CliExit;
+use crate::daemon::rehearsal::{RehearsalEnd, RehearsalResult, since_first_cue};
+
+/// Times are milliseconds since the first fault, unless they say otherwise.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct RehearsalVerdict {
+    /// The API works at the end, and every expected finding was raised.
+    ok: bool,
+    /// The rehearsal was not interrupted.
+    #[serde(rename = "ended")]
+    completed: bool,
+    /// When the first finding opened.
+    found_ms: Option<u64>,
+    /// When the first service-affecting finding opened.
+    detected_ms: Option<u64>,
+    /// The root causes of all incidents, in order, without duplicates.
+    roots: Vec<RehearsalRootCause>,
+    /// The playbooks that ran, with their nodes, by run.
+    #[serde(skip)]
+    playbooks: BTreeMap<String, String>,
+    /// The nodes on which each finding was open.
+    #[serde(skip)]
+    nodes: BTreeMap<String, BTreeSet<String>>,
+    /// The findings since the first fault, in order, excluding advice.
+    #[serde(skip)]
+    raised_findings: Vec<String>,
+    /// The first thing that defib could not check for a while, and why.
+    #[serde(skip)]
+    unchecked: Option<String>,
+    /// Those of `playbooks` that were tested only in simulation.
+    #[serde(skip)]
+    unproven: BTreeSet<String>,
+    /// defib announced or proposed a run.
+    #[serde(skip)]
+    announced: bool,
+    /// The findings that the story should raise.
+    #[serde(skip)]
+    expected_findings: &'static [&'static str],
+    /// The expected findings that defib did not raise.
+    #[serde(rename = "not_named")]
+    missed_findings: Vec<&'static str>,
+    /// All actions, automatic or requested by an operator.
+    actions: Vec<RehearsalAction>,
+    /// The checks that blocked playbooks, and how often.
+    #[serde(rename = "holds")]
+    blocker_counts: BTreeMap<String, u32>,
+    /// When defib first showed a route without the VIP.
+    #[serde(rename = "led_past_ms")]
+    first_fallback_ms: Option<u64>,
+    /// How often it did so.
+    #[serde(rename = "led_past")]
+    fallback_count: u32,
+    #[serde(rename = "lost")]
+    api_failed: bool,
+    /// How long after `counted_from` the API recovered permanently.
+    restored_ms: Option<u64>,
+    /// The same without defib.
+    #[serde(rename = "alone_restored_ms")]
+    baseline_restored_ms: Option<u64>,
+    /// Recovery time without defib, divided by recovery time with defib.
+    ratio: Option<f64>,
+    /// The total time without the API.
+    #[serde(rename = "away_ms")]
+    downtime_ms: u64,
+    /// The same without defib.
+    #[serde(rename = "alone_away_ms")]
+    baseline_downtime_ms: u64,
+    /// The event from which the API's recovery time is measured.
+    counted_from: String,
+    /// Whether that event is the end of the fault rather than its start.
+    #[serde(skip)]
+    counted_from_fault_end: bool,
+    /// The cluster's final state as defib reports it. Null if the rehearsal was interrupted.
+    #[serde(rename = "now")]
+    final_state: Option<ClusterHeadline>,
+    /// How to prevent a repetition; null: nothing was wrong before.
+    prevention: Option<String>,
+    /// The same under its old name, for programs that still read it.
+    #[serde(rename = "person")]
+    legacy_prevention: Option<String>,
+    /// The findings that are open at the end, each with its node: `apiserver-down cp1`.
+    #[serde(rename = "open")]
+    open_findings: BTreeSet<String>,
+    mode: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct RehearsalRootCause {
+    finding: String,
+    /// Nodes, or `cluster`.
+    scopes: Vec<String>,
+    /// When it first became a root cause.
+    after_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct RehearsalAction {
+    /// The playbook with its node.
+    playbook: String,
+    action: String,
+    outcome: String,
+    after_ms: u64,
+}
+
+fn format_seconds(ms: u64) -> String {
+    format!("{:.1} s", Duration::from_millis(ms).as_secs_f64())
+}
+
+/// A smaller ratio counts as no difference.
+const MIN_SIGNIFICANT_RATIO: f64 = 1.05;
+
+fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl RehearsalVerdict {
+    /// `baseline` holds the API's availability transitions without defib, and the duration of that run.
+    pub(super) fn new(
+        story: &Scenario,
+        mode: OperatingMode,
+        played: &RehearsalResult,
+        baseline: &(Vec<(Duration, bool)>, Duration),
+    ) -> RehearsalVerdict {
+        let counted_at = story.recovery_start();
+        let (restored, downtime) = recovery_and_downtime(&played.availability, played.duration, counted_at);
+        let (baseline_restored, baseline_downtime) = recovery_and_downtime(&baseline.0, baseline.1, counted_at);
+        let mut verdict = RehearsalVerdict {
+            ok: false,
+            completed: !matches!(played.end, RehearsalEnd::Signal(_)),
+            found_ms: None,
+            detected_ms: None,
+            roots: Vec::new(),
+            playbooks: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            raised_findings: Vec::new(),
+            unchecked: played.unchecked.clone(),
+            unproven: BTreeSet::new(),
+            announced: false,
+            expected_findings: story.expected_findings,
+            missed_findings: story.expected_findings.to_vec(),
+            actions: Vec::new(),
+            blocker_counts: BTreeMap::new(),
+            first_fallback_ms: None,
+            fallback_count: 0,
+            api_failed: !downtime.is_zero(),
+            restored_ms: restored.map(to_millis),
+            baseline_restored_ms: baseline_restored.map(to_millis),
+            ratio: match (restored, baseline_restored) {
+                (Some(with_defib), Some(baseline)) => recovery_ratio(with_defib, baseline),
+                _ => None,
+            },
+            downtime_ms: to_millis(downtime),
+            baseline_downtime_ms: to_millis(baseline_downtime),
+            counted_from: story.events.get(story.recovery_from).map(|cue| cue.text.clone()).unwrap_or_default(),
+            counted_from_fault_end: story.events.get(story.recovery_from).is_some_and(|cue| !cue.injects),
+            final_state: played.headline.clone(),
+            prevention: played.prevention.clone(),
+            legacy_prevention: played.prevention.clone(),
+            open_findings: open_findings(&played.records),
+            mode: mode.to_string(),
+        };
+        for record in &played.records {
+            if let Some(since) = since_first_cue(UnixMs(record.at_ms)) {
+                verdict.apply_record(record, to_millis(since));
+            }
+        }
+        // If defib's actions end the outage within the VIP's lease, the VIP is never lost.
+        if !verdict.actions.is_empty() && downtime < defib_simulator::vip::LEASE_DURATION {
+            verdict.missed_findings.retain(|expected| *expected != "vip-lost");
+        }
+        verdict.ok = played.end == RehearsalEnd::Recovered && verdict.missed_findings.is_empty();
+        verdict
+    }
+
+    fn apply_record(&mut self, record: &NewRecord, after_ms: u64) {
+        match &record.body {
+            RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
+                let name = &finding.finding;
+                self.found_ms.get_or_insert(after_ms);
+                let nodes = self.nodes.entry(name.clone()).or_default();
+                if finding.scope != "cluster" {
+                    nodes.insert(finding.scope.clone());
+                }
+                self.missed_findings.retain(|expected| expected != name);
+                let class = defib_engine::diagnosis::find_rule(name).map(|rule| rule.class);
+                if class.is_some_and(|class| class.is_failure()) {
+                    self.detected_ms.get_or_insert(after_ms);
+                }
+                if class != Some(Severity::Advice) && !self.raised_findings.contains(name) {
+                    self.raised_findings.push(name.clone());
+                }
+            }
+            RecordBody::Incident(IncidentBody { root: Some(finding), root_scope: Some(scope), .. }) => {
+                match self.roots.iter_mut().find(|root| root.finding == *finding) {
+                    Some(root) if root.scopes.contains(scope) => {}
+                    Some(root) => root.scopes.push(scope.clone()),
+                    None => {
+                        self.roots.push(RehearsalRootCause {
+                            finding: finding.clone(),
+                            scopes: vec![scope.clone()],
+                            after_ms,
+                        });
+                    }
+                }
+            }
+            RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
+                *self.blocker_counts.entry(blocker.check.clone()).or_default() += 1;
+            }
+            RecordBody::Decision(decision) => {
+                let playbook = format!("{} on {}", decision.playbook, decision.node);
+                if decision.unproven {
+                    self.unproven.insert(playbook.clone());
+                }
+                self.playbooks.insert(decision.run.clone(), playbook);
+            }
+            RecordBody::Announced(_) => self.announced = true,
+            RecordBody::Outcome(acted) if !acted.is_evidence() => {
+                let OutcomeBody { run, action, outcome, .. } = acted;
+                let playbook = self.playbooks.get(run).unwrap_or(action).clone();
+                self.actions.push(RehearsalAction {
+                    playbook,
+                    action: action.clone(),
+                    outcome: outcome.clone(),
+                    after_ms,
+                });
+            }
+            RecordBody::Route(route) if route.direct => {
+                self.first_fallback_ms.get_or_insert(after_ms);
+                self.fallback_count += 1;
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn exit_code(&self) -> CliExit {
+        match (self.completed, self.ok) {
+            (false, _) => CliExit::Unknown,
+            (true, true) => CliExit::Success,
+            (true, false) => CliExit::Unhealthy,
+        }
+    }
+
+    /// Renders the closing summary. `command_prefix` is the prefix for suggested commands.
+    pub(super) fn render(&self, command_prefix: &str) -> Vec<String> {
+        let mut rows: Vec<(&str, String)> = vec![("cause", self.describe_cause())];
+        let describe_action = |RehearsalAction { playbook, outcome, after_ms, .. }: &RehearsalAction| {
+            let unproven = if self.unproven.contains(playbook) { " (an unproven playbook)" } else { "" };
+            format!("ran {playbook}{unproven}. It ended at {}: {outcome}", format_seconds(*after_ms))
+        };
+        rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
+        if let Some(after_ms) = self.first_fallback_ms {
+            let after = format_seconds(after_ms);
+            rows.push(("defib", format!("named a node whose API worked while the VIP failed, first at {after}")));
+        }
+        if self.actions.is_empty() && self.first_fallback_ms.is_none() {
+            let reason = match (self.mode.as_str(), self.api_failed, self.restored_ms) {
+                ("observe", ..) => "nothing, in mode observe",
+                ("ask", ..) if self.announced => "nothing: nobody approved what it proposed",
+                (_, true, Some(_)) => "nothing: the API came back before a playbook could run",
+                _ => "nothing",
+            };
+            rows.push(("defib", reason.to_owned()));
+        }
+        rows.extend(self.availability_rows());
+        if let Some(now) = &self.final_state {
+            rows.push(("now", format!("{}: {}", now.state.title().to_uppercase(), now.sentence)));
+            if now.state != HealthLevel::Healthy {
+                rows.push(("defib now", now.activity.clone()));
+            }
+        }
+        // Preventing a recurrence matters more than a remaining risk.
+        if let Some(now) = &self.final_state
+            && (self.prevention.is_none() || now.state.urgency() > HealthLevel::Risk.urgency())
+            && let Some(step) = now.next_steps.first()
+        {
+            rows.push(("you", with_invocation(step, command_prefix)));
+        }
+        if let Some(step) = &self.prevention {
+            rows.push(("you", with_invocation(&format!("Against the cause: {step}"), command_prefix)));
+        }
+        let mut lines = vec![String::new()];
+        for (label, text) in &rows {
+            lines.extend(wrap(&format!("  {label:<12}{text}"), 14, COLUMNS));
+        }
+        lines.push(String::new());
+        lines.extend(wrap(&format!("MODEL  {}", self.summary()), 7, COLUMNS));
+        lines
+    }
+
+    /// Returns the expected cause if it was a root; otherwise the first root, or the root that underlies it.
+    fn main_root_cause(&self) -> Option<&RehearsalRootCause> {
+        let is_expected = |root: &&RehearsalRootCause| {
+            let outage =
+                defib_engine::diagnosis::find_rule(&root.finding).is_some_and(|rule| rule.class == Severity::Outage);
+            self.expected_findings.contains(&root.finding.as_str()) && !outage
+        };
+        let first = self.roots.first();
+        let underlies_first =
+            |root: &&RehearsalRootCause| first.is_some_and(|first| is_underlying_cause(&root.finding, &first.finding));
+        self.roots.iter().find(is_expected).or_else(|| self.roots.iter().find(underlies_first)).or(first)
+    }
+
+    fn describe_cause(&self) -> String {
+        // A finding without service impact opens no incident and has no root.
+        let fallback = self
+            .raised_findings
+            .iter()
+            .find(|name| self.expected_findings.contains(&name.as_str()))
+            .or(self.raised_findings.first());
+        let Some(finding) = self.main_root_cause().map(|root| &root.finding).or(fallback) else {
+            return match (&self.unchecked, self.api_failed) {
+                (Some(unchecked), _) => format!("none was named. {unchecked}"),
+                (None, false) => "none was named: defib saw nothing wrong, and people noticed nothing".to_owned(),
+                (None, true) => "none was named: defib saw nothing wrong".to_owned(),
+            };
+        };
+        let nodes: Vec<&str> = match self.nodes.get(finding) {
+            Some(nodes) => nodes.iter().map(String::as_str).collect(),
+            None => Vec::new(),
+        };
+        finding_title(finding, &nodes)
+    }
+
+    /// Returns the rows for the API's recovery time and total downtime.
+    fn availability_rows(&self) -> Vec<(&'static str, String)> {
+        if !self.completed {
+            return vec![("the API", "the rehearsal ended before this could be judged".to_owned())];
+        }
+        if !self.api_failed {
+            return vec![("the API", "could be read and written all the time".to_owned())];
+        }
+        let mut rows = Vec::new();
+        // The recovery time is meaningless if the API already worked at the reference event.
+        if self.restored_ms != Some(0) || self.baseline_restored_ms != Some(0) {
+            let format_recovery = |ms: Option<u64>| match ms {
+                None => "never".to_owned(),
+                Some(0) => "at once".to_owned(),
+                Some(ms) => format_seconds(ms),
+            };
+            let since = if self.counted_from_fault_end { "the cause was gone" } else { "the first fault" };
+            let with_defib = format_recovery(self.restored_ms);
+            let baseline = format_recovery(self.baseline_restored_ms);
+            let ratio = match self.ratio {
+                Some(ratio) if ratio >= MIN_SIGNIFICANT_RATIO => {
+                    format!("without defib {baseline} ({ratio:.1} times as long)")
+                }
+                Some(_) => "the same without defib".to_owned(),
+                None => format!("without defib {baseline}"),
+            };
+            rows.push(("the API", format!("came back {with_defib} after {since}; {ratio}")));
+        }
+        // For a single outage measured from its start, the total downtime equals the recovery time.
+        if (self.restored_ms, self.baseline_restored_ms) == (Some(self.downtime_ms), Some(self.baseline_downtime_ms)) {
+            return rows;
+        }
+        let baseline = match self.downtime_ms.abs_diff(self.baseline_downtime_ms) {
+            0 => "the same without defib".to_owned(),
+            _ => format!("without defib {}", format_seconds(self.baseline_downtime_ms)),
+        };
+        rows.push((
+            "the API",
+            format!("failed for {} in all at the VIP; {baseline}", format_seconds(self.downtime_ms)),
+        ));
+        rows
+    }
+
+    fn summary(&self) -> String {
+        match (self.completed, self.ok, self.missed_findings.as_slice()) {
+            (false, ..) => "ended before its end: there is no verdict".to_owned(),
+            (_, true, _) if !self.api_failed => "the API never failed".to_owned(),
+            (_, true, _) => {
+                let activity = match self.actions.len() {
+                    0 if self.first_fallback_ms.is_some() => {
+                        "; until then, defib named a node whose API worked".to_owned()
+                    }
+                    0 if self.mode == "observe" => "; defib only reported what it would do".to_owned(),
+                    0 => "; defib did nothing".to_owned(),
+                    actions => format!("; defib took {}", pluralize(actions, "action")),
+                };
+                let is_healthy = |now: &ClusterHeadline| matches!(now.state, HealthLevel::Healthy | HealthLevel::Risk);
+                let caveat =
+                    if self.final_state.as_ref().is_none_or(is_healthy) { "" } else { ". The cluster is not well yet" };
+                format!("the API is back{activity}{caveat}")
+            }
+            (_, false, []) => "the API is NOT back".to_owned(),
+            (_, false, missing) => format!("NOT understood: {} was never found", missing.join(", ")),
+        }
+    }
+}
+
+/// The findings that these records leave open.
+fn open_findings(records: &[NewRecord]) -> BTreeSet<String> {
+    let mut open = BTreeSet::new();
+    for record in records {
+        let RecordBody::Finding(finding) = &record.body else { continue };
+        let name = if finding.scope == "cluster" {
+            finding.finding.clone()
+        } else {
+            format!("{} {}", finding.finding, finding.scope)
+        };
+        match finding.change {
+            ConditionChange::Raised => drop(open.insert(name)),
+            ConditionChange::Cleared => drop(open.remove(&name)),
+            ConditionChange::Other(_) => {}
+        }
+    }
+    open
+}
+
+fn pluralize(count: usize, noun: &str) -> String {
+    if count == 1 { format!("one {noun}") } else { format!("{count} {noun}s") }
+}
+
+/// Returns how long after `counted_at` the API recovered permanently, and its total downtime. The first is `None` if it
+/// never recovered, and zero if it already worked at `counted_at`.
+fn recovery_and_downtime(
+    transitions: &[(Duration, bool)],
+    ended: Duration,
+    counted_at: Duration,
+) -> (Option<Duration>, Duration) {
+    let downtime = outage_durations(transitions, ended).sum();
+    let recovery = match transitions.last() {
+        Some((at, true)) => Some(at.saturating_sub(counted_at)),
+        _ => None,
+    };
+    (recovery, downtime)
+}
+
+pub(super) fn outage_durations(transitions: &[(Duration, bool)], ended: Duration) -> impl Iterator<Item = Duration> {
+    let ends = transitions.iter().skip(1).map(|(at, _)| *at).chain([ended]);
+    transitions
+        .iter()
+        .zip(ends)
+        .filter(|((_, served), _)| !served)
+        .map(|((from, _), until)| until.saturating_sub(*from))
+}
+
+fn recovery_ratio(with_defib: Duration, baseline: Duration) -> Option<f64> {
+    if with_defib.is_zero() { None } else { Some(baseline.as_secs_f64() / with_defib.as_secs_f64()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::time::MonotonicTime;
+    use defib_journal::records;
+    use defib_simulator::scenario;
+    use defib_simulator::world::START_TIME;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn record(after_s: u32, kind: &str, body: Value) -> NewRecord {
+        records::process_record(
+            RecordBody::from_columns(kind, &body),
+            START_TIME.after(crate::daemon::rehearsal::QUIET_PERIOD + SECOND * after_s),
+        )
+    }
+
+    fn played(end: RehearsalEnd, service: &[(u32, bool)], records: Vec<NewRecord>) -> RehearsalResult {
+        let service = service.iter().map(|(at, served)| (SECOND * *at, *served)).collect();
+        RehearsalResult {
+            end,
+            duration: MonotonicTime(600_000).since(MonotonicTime(0)),
+            availability: service,
+            records,
+            headline: None,
+            prevention: None,
+            unchecked: None,
+        }
+    }
+
+    #[test]
+    fn recovery_time_starts_at_the_reference_cue() {
+        let story = scenario::find("back-off").unwrap();
+        let raised = |finding: &str| json!({"finding": finding, "scope": "cluster", "change": "raised"});
+        let records = vec![
+            record(1, "finding", raised("etcd-quorum-lost")),
+            record(2, "finding", raised("vip-lost")),
+            record(3, "incident", json!({"root": "vip-lost", "root_scope": "cluster", "state": "open"})),
+            record(350, "outcome", json!({"action": "restart-service kubelet on cp1", "outcome": "done"})),
+        ];
+        let baseline = (vec![(SECOND, false), (SECOND * 445, true)], SECOND * 500);
+        let with_defib = played(RehearsalEnd::Recovered, &[(1, false), (355, true)], records);
+        let verdict = RehearsalVerdict::new(&story, OperatingMode::Act, &with_defib, &baseline);
+        assert!(verdict.ok && verdict.exit_code() == CliExit::Success, "{verdict:?}");
+        assert_eq!((verdict.restored_ms, verdict.baseline_restored_ms), (Some(10_000), Some(100_000)));
+        assert_eq!((verdict.ratio, verdict.downtime_ms, verdict.actions.len()), (Some(10.0), 354_000, 1));
+        assert_eq!(verdict.roots[0].after_ms, 3_000);
+        let text = verdict.render("defib").join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
+        let cause = format!("cause {} defib ran", finding_title("vip-lost", &[]));
+        assert!(text.contains("(10.0 times as long)") && text.contains(&cause), "{text}");
+    }
+
+    #[test]
+    fn json_keeps_open_findings_and_legacy_person_key() {
+        let row = |finding, scope, change| {
+            record(1, "finding", json!({"finding": finding, "scope": scope, "change": change}))
+        };
+        let records = vec![
+            row("apiserver-down", "cp1", "raised"),
+            row("apiserver-down", "cp2", "raised"),
+            row("vip-lost", "cluster", "raised"),
+            row("apiserver-down", "cp2", "cleared"),
+        ];
+        let played = RehearsalResult {
+            prevention: Some("Add memory.".to_owned()),
+            ..played(RehearsalEnd::Recovered, &[], records)
+        };
+        let verdict = json!(RehearsalVerdict::new(
+            &scenario::find("vip-lost").unwrap(),
+            OperatingMode::Act,
+            &played,
+            &(Vec::new(), SECOND)
+        ));
+        assert_eq!(verdict["open"], json!(["apiserver-down cp1", "vip-lost"]));
+        assert_eq!(verdict["person"], "Add memory.");
+    }
+
+    #[test]
+    fn missed_finding_or_unrecovered_api_is_a_failure() {
+        let story = scenario::find("vip-lost").unwrap();
+        let baseline = (Vec::new(), SECOND);
+        let missed = RehearsalVerdict::new(
+            &story,
+            OperatingMode::Act,
+            &played(RehearsalEnd::Recovered, &[], Vec::new()),
+            &baseline,
+        );
+        assert!(missed.exit_code() == CliExit::Unhealthy && missed.summary().contains("vip-lost"), "{missed:?}");
+        let story = scenario::find("kill-etcd").unwrap();
+        let unrecovered = RehearsalVerdict::new(
+            &story,
+            OperatingMode::Act,
+            &played(RehearsalEnd::TimedOut, &[(1, false)], Vec::new()),
+            &baseline,
+        );
+        assert!(
+            unrecovered.exit_code() == CliExit::Unhealthy
+                && unrecovered.restored_ms.is_none()
+                && unrecovered.summary().contains("NOT back")
+        );
+        let interrupted = RehearsalVerdict::new(
+            &story,
+            OperatingMode::Act,
+            &played(RehearsalEnd::Signal("SIGINT"), &[], Vec::new()),
+            &baseline,
+        );
+        assert_eq!(interrupted.exit_code(), CliExit::Unknown);
+    }
+}

@@ -1,0 +1,431 @@
+//! `defib replay`: what defib would have done with other playbooks or limits.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use defib_config::{override_disruptive_limit, playbook, set_threshold};
+use defib_engine::diagnosis;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::limit::DisruptionLimits;
+use defib_engine::playbook::Playbook;
+use defib_engine::settings::OperatingMode;
+use defib_engine::threshold::ThresholdOverrides;
+use defib_engine::time::{ClockReading, HumanDuration};
+use defib_formats::yaml::did_you_mean;
+use defib_journal::recording::{RecordedIntent, Recording, RecordingHeader};
+use defib_presentation::api::SIMULATION_NOTICE;
+use defib_presentation::report::wrap;
+use defib_system::wall_clock;
+use serde_json::{Value, json};
+
+use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_sentence};
+use crate::daemon::replay::{self, DecisionDiff, ReplayDecision, ReplayResult};
+
+/// The configuration key of the limit on rebooted machines.
+const DISRUPTIVE_KEY: &str = "disruptive";
+/// The width of each of two decisions that are shown side by side.
+const SIDE_WIDTH: usize = 48;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib replay /var/lib/defib/journal/recordings/prod-I-7-20260217T031500Z.recording\n  \
+    defib replay prod-I-7-*.recording --playbooks mine/\n  \
+    defib replay prod-I-7-*.recording --set restart-kubelet.per-cluster='2 per 6h' --set restart-kubelet.for=2m\n  \
+    defib replay prod-I-7-*.recording --set disruptive.per-node='1 per 24h'\n  \
+    defib replay prod-I-7-*.recording --set etcd-slow-disk.fsync-from=50ms\n  \
+    defib replay prod-I-7-*.recording --mode act --arm restart-kubelet\n\n\
+    Exit codes: 0 no action differs, 1 one does, 2 misuse, or a file that cannot be read")]
+pub(super) struct ReplayArgs {
+    /// The recording
+    file: PathBuf,
+    /// A folder of playbooks that add to the recorded ones, or replace those of the same name
+    #[arg(long, value_name = "DIR")]
+    playbooks: Option<PathBuf>,
+    /// Change one figure: of a playbook (for, per-node, per-cluster, cooldown, veto), of a finding (its thresholds,
+    /// opens-after, closes-after) or of disruptive, the limit on machines taken down (per-node, per-fleet), written as
+    /// in their files; a playbook that could not be read so is refused here, too
+    #[arg(long, value_name = "NAME.KEY=VALUE")]
+    set: Vec<String>,
+    /// The mode, in place of the recorded one
+    #[arg(long, value_parser = parse_mode, value_name = "MODE")]
+    mode: Option<OperatingMode>,
+    /// Arm this playbook, too
+    #[arg(long, value_name = "PLAYBOOK")]
+    arm: Vec<String>,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+fn parse_mode(text: &str) -> Result<OperatingMode, String> {
+    let known = [OperatingMode::Observe, OperatingMode::Ask, OperatingMode::Act]
+        .into_iter()
+        .find(|mode| mode.to_string() == text);
+    known.ok_or_else(|| "there are observe, ask and act".to_owned())
+}
+
+pub(super) fn main(args: &ReplayArgs) -> CliExit {
+    let recording = match Recording::read(&args.file) {
+        Ok(recording) => recording,
+        Err(error) => {
+            print_error_chain(&error);
+            return CliExit::UsageError;
+        }
+    };
+    let header = &recording.header;
+    let (recorded, settings, changes) = match apply_overrides(args, header) {
+        Ok(result) => result,
+        Err(problems) => {
+            problems.iter().for_each(|problem| print_error(problem));
+            return CliExit::UsageError;
+        }
+    };
+    let played = replay::replay_recording(&recording, &recorded, &settings);
+    if args.output == OutputFormat::Json {
+        print_json(&replay_json(&recording, &changes, &played));
+    } else {
+        print_replay(&recording, &changes, &played);
+    }
+    if played.action_diff.is_some() { CliExit::Unhealthy } else { CliExit::Success }
+}
+
+/// Returns the recorded settings, the overridden settings, and a description of each change.
+fn apply_overrides(
+    args: &ReplayArgs,
+    header: &RecordingHeader,
+) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
+    let texts: Vec<(&str, &str)> = header.playbooks.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
+    let load = |dir| playbook::load_recorded(&texts, dir).map_err(|problems| vec![problems.to_string()]);
+    let recorded = load(None)?;
+    let mut playbooks = load(args.playbooks.as_deref())?;
+    let mut changes = describe_playbook_changes(header, &playbooks);
+    let mut problems = Vec::new();
+    let mut thresholds = header.settings.cluster.thresholds.clone();
+    let mut disruptive = header.settings.disruptive;
+    let allowed: BTreeSet<String> =
+        header.settings.cluster.allowed_playbooks.iter().chain(&args.arm).cloned().collect();
+    let existing_problems = lint_playbooks(&playbooks, &allowed, &thresholds);
+    for assignment in &args.set {
+        match apply_assignment(assignment, &mut playbooks, &mut thresholds, &mut disruptive) {
+            Ok(change) => changes.push(change),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    // Mistakes that the recording already had are not reported: those settings were in force.
+    for problem in lint_playbooks(&playbooks, &allowed, &thresholds) {
+        if !existing_problems.contains(&problem) {
+            problems.push(problem);
+        }
+    }
+    let names: Vec<&str> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
+    for name in &args.arm {
+        if !names.contains(&name.as_str()) {
+            problems.push(unknown_name_message(name, &names));
+        }
+    }
+    for rule in diagnosis::ALL_RULES.iter() {
+        for violation in thresholds.order_violations(rule.thresholds) {
+            problems.push(format!("defib: --set {}: {violation}", rule.name));
+        }
+    }
+    if !problems.is_empty() {
+        return Err(problems);
+    }
+    let mut settings = replay::recorded_settings(header, playbooks.clone());
+    settings.disruption_limits = disruptive;
+    for cluster in settings.clusters.values_mut() {
+        cluster.thresholds = thresholds.clone();
+    }
+    if let Some(mode) = args.mode
+        && mode != header.mode
+    {
+        changes.push(format!("mode {mode} in place of {}", header.mode));
+        settings.mode = mode;
+    }
+    changes.extend(override_allowed_playbooks(args, &playbooks, &mut settings));
+    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
+        print_error(&format!("defib: {text}"));
+    }
+    Ok((replay::recorded_settings(header, recorded), settings, changes))
+}
+
+/// Describes each playbook that is new, or differs from the recorded one.
+fn describe_playbook_changes(header: &RecordingHeader, playbooks: &[Playbook]) -> Vec<String> {
+    let mut changes = Vec::new();
+    for playbook in playbooks {
+        match header.playbooks.iter().find(|(name, _)| *name == playbook.name) {
+            None => changes.push(format!("playbook {} is new", playbook.name)),
+            Some((_, text)) if *text != playbook.source => {
+                changes.push(format!("playbook {} is another", playbook.name));
+            }
+            Some(_) => {}
+        }
+    }
+    changes
+}
+
+/// Allows the playbooks of `--arm`, disallows those that `--playbooks` supersedes, and describes each change.
+fn override_allowed_playbooks(args: &ReplayArgs, playbooks: &[Playbook], settings: &mut FleetSettings) -> Vec<String> {
+    let mut changes = Vec::new();
+    for cluster in settings.clusters.values_mut() {
+        for name in &args.arm {
+            if cluster.allowed_playbooks.insert(name.clone()) {
+                changes.push(format!("{name} is allowed"));
+            }
+        }
+        // As in the daemon, a custom playbook supersedes a built-in one for the same finding.
+        let is_superseded = |candidate: &&Playbook| playbook::superseded_by(playbooks, candidate).is_some();
+        for name in playbooks.iter().filter(is_superseded).map(|candidate| &candidate.name) {
+            if args.playbooks.is_some() && cluster.allowed_playbooks.remove(name) {
+                changes.push(format!("{name} steps back"));
+            }
+        }
+    }
+    changes
+}
+
+/// Lints the overridden playbooks. Allowed playbooks are checked against the cluster's thresholds, as when a
+/// configuration is read.
+fn lint_playbooks(playbooks: &[Playbook], allowed: &BTreeSet<String>, thresholds: &ThresholdOverrides) -> Vec<String> {
+    let defaults = ThresholdOverrides::default();
+    let lint = |playbook: &Playbook| {
+        let name = playbook.name.clone();
+        let thresholds = if allowed.contains(&name) { thresholds } else { &defaults };
+        playbook::lint_playbook(playbook, thresholds)
+            .into_iter()
+            .map(move |problem| format!("defib: --set {name}: {problem}"))
+    };
+    playbooks.iter().flat_map(lint).collect()
+}
+
+/// Applies one `--set NAME.KEY=VALUE` and describes the change.
+fn apply_assignment(
+    assignment: &str,
+    playbooks: &mut [Playbook],
+    thresholds: &mut ThresholdOverrides,
+    disruptive: &mut DisruptionLimits,
+) -> Result<String, String> {
+    let parts = assignment.split_once('=').and_then(|(path, value)| Some((path.rsplit_once('.')?, value)));
+    let Some(((name, key), value)) = parts else {
+        return Err(format!("defib: --set {assignment:?} is not NAME.KEY=VALUE, such as restart-kubelet.for=2m"));
+    };
+    if name == DISRUPTIVE_KEY {
+        override_disruptive_limit(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
+        return Ok(format!("{name}: {key} is {value}"));
+    }
+    if let Some(rule) = diagnosis::find_rule(name) {
+        set_threshold(thresholds, rule, key, value).map_err(|problem| format!("defib: --set {problem}"))?;
+        return Ok(format!("{name}: {key} is {value}"));
+    }
+    let names: Vec<String> = playbooks.iter().map(|playbook| playbook.name.clone()).collect();
+    let Some(playbook) = playbooks.iter_mut().find(|playbook| playbook.name == name) else {
+        return Err(unknown_name_message(name, &names.iter().map(String::as_str).collect::<Vec<_>>()));
+    };
+    playbook::override_setting(playbook, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
+    Ok(format!("{name}: {key} is {value}"))
+}
+
+fn unknown_name_message(name: &str, names: &[&str]) -> String {
+    let list_names = || format!("there are {DISRUPTIVE_KEY} and the playbooks {}", names.join(", "));
+    let hint = did_you_mean(name, names.iter().copied()).unwrap_or_else(list_names);
+    format!("defib: no playbook {name} in the recording, and no finding; {hint}")
+}
+
+fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult) {
+    let header = &recording.header;
+    let time = |now: ClockReading| wall_clock::format_time(now.wall.0);
+    let nodes = header.settings.cluster.nodes.len();
+    if header.model {
+        print_line(SIMULATION_NOTICE);
+    }
+    print_sentence(&format!(
+        "{} of {}: {nodes} nodes, mode {}, recorded by defib {}",
+        header.incident, header.cluster, header.mode, header.version
+    ));
+    let before = header.opened_at.mono.since(header.begins_at.mono);
+    print_sentence(&format!(
+        "begins {}, {} before the incident{}",
+        wall_clock::format_date_time(header.begins_at.wall.0),
+        HumanDuration(before),
+        if header.from_start { ", with the program" } else { "" }
+    ));
+    match changes {
+        [] => print_sentence("nothing is changed"),
+        changes => changes.iter().for_each(|change| print_sentence(&format!("changed: {change}"))),
+    }
+    if let Some(guard) = played.skipped_guard {
+        print_sentence(&format!(
+            "an older defib recorded this, and asked less: the guard {guard} is left out, and before an action the newest answers count as fresh"
+        ));
+    }
+    for (at, action) in &played.matching_actions {
+        print_sentence(&format!("  {} {}: then and now", time(*at), describe_action(action)));
+    }
+    let length = played.until.mono.since(header.begins_at.mono);
+    if let Some(DecisionDiff { at, recorded: then, replayed: now }) = &played.action_diff {
+        print_sentence(&format!("  {} differs", time(*at)));
+        let sides = [("then", describe_decision(then)), ("now", describe_decision(now))];
+        if terminal_columns() >= 2 * SIDE_WIDTH + 4 {
+            render_side_by_side(&sides).iter().for_each(|line| print_line(line));
+        } else {
+            render_stacked(&sides).iter().for_each(|line| print_sentence(line));
+        }
+        print_sentence(&format!(
+            "played {} of it; from here on the recorded answers no longer fit",
+            HumanDuration(length)
+        ));
+        if changes.is_empty() {
+            print_sentence(explain_unexpected_difference(header));
+        }
+        return;
+    }
+    let summary = match played.matching_actions.len() {
+        0 => "nothing was done, then or now".to_owned(),
+        1 => "the one action is the same".to_owned(),
+        count => format!("all {count} actions are the same"),
+    };
+    print_sentence(&format!("played {}: {summary}", HumanDuration(length)));
+    match &played.row_diff {
+        Some(row) => print_sentence(&format!("from {} on, findings or blocks differ", time(row.at))),
+        None => print_sentence(&format!("the account is the same, row by row ({} rows)", played.matching_rows)),
+    }
+    match &recording.end_reason {
+        Some(reason) => print_sentence(&format!("the recording ends here: {reason}")),
+        None => print_sentence("the recording ends early: its defib died, or its disk was full"),
+    }
+}
+
+/// Why an action can differ although no setting was changed.
+fn explain_unexpected_difference(header: &RecordingHeader) -> &'static str {
+    if header.from_start && !header.network_checks.is_empty() {
+        "no setting was changed: this version of defib decides differently from the one that recorded this"
+    } else {
+        "no setting was changed: either this version of defib decides differently, or the decision depended on \
+         something that is not recorded (earlier probes, or other clusters)"
+    }
+}
+
+fn describe_action(action: &RecordedIntent) -> String {
+    format!("{} {}: {}", action.playbook, action.node, action.action)
+}
+
+/// Returns a decision's summary and one line per check.
+fn describe_decision(decision: &ReplayDecision) -> (String, Vec<String>) {
+    match decision {
+        ReplayDecision::Act(action, passed) => {
+            (describe_action(action), passed.iter().map(|(check, text)| format!("{check}: {text}")).collect())
+        }
+        ReplayDecision::Blocked(blockers) if blockers.is_empty() => {
+            ("nothing called for anything".to_owned(), Vec::new())
+        }
+        ReplayDecision::Blocked(blockers) => {
+            let describe = |(check, text, unblock): &(String, String, String)| format!("{check}: {text}; {unblock}");
+            ("held".to_owned(), blockers.iter().map(describe).collect())
+        }
+        ReplayDecision::NoSuchPlaybook(playbook) => (format!("there is no playbook {playbook}"), Vec::new()),
+    }
+}
+
+type DecisionPair = [(&'static str, (String, Vec<String>)); 2];
+
+fn render_stacked(sides: &DecisionPair) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (label, (summary, checks)) in sides {
+        lines.push(format!("    {label:<5} {summary}"));
+        lines.extend(checks.iter().map(|check| format!("            {check}")));
+    }
+    lines
+}
+
+fn render_side_by_side(sides: &DecisionPair) -> Vec<String> {
+    let [left, right] = sides.each_ref().map(|(label, (summary, checks))| {
+        let first = wrap(&format!("{label:<5} {summary}"), 6, SIDE_WIDTH);
+        let rest = checks.iter().flat_map(|check| wrap(&format!("  {check}"), 4, SIDE_WIDTH));
+        first.into_iter().chain(rest).collect::<Vec<_>>()
+    });
+    let cell = |lines: &[String], index: usize| lines.get(index).cloned().unwrap_or_default();
+    let row = |index| format!("  {:<SIDE_WIDTH$}  {}", cell(&left, index), cell(&right, index)).trim_end().to_owned();
+    (0..left.len().max(right.len())).map(row).collect()
+}
+
+/// The width of the terminal; 0 without a terminal.
+fn terminal_columns() -> usize {
+    rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| usize::from(size.ws_col))
+}
+
+fn replay_json(recording: &Recording, changes: &[String], played: &ReplayResult) -> Value {
+    let header = &recording.header;
+    let act = |act: &RecordedIntent| json!({"run": act.run, "step": act.step, "playbook": act.playbook, "node": act.node, "action": act.action});
+    let decision = |decision: &ReplayDecision| match decision {
+        ReplayDecision::Act(action, passed) => {
+            let passed = passed.iter().map(|(check, text)| json!({"check": check, "text": text}));
+            json!({"act": act(action), "passed": passed.collect::<Vec<_>>()})
+        }
+        ReplayDecision::Blocked(blockers) => {
+            let blocker_json = |(check, text, unblock): &(String, String, String)| json!({"check": check, "text": text, "lifts": unblock});
+            json!({"held": blockers.iter().map(blocker_json).collect::<Vec<_>>()})
+        }
+        ReplayDecision::NoSuchPlaybook(playbook) => json!({"held": [], "no_playbook": playbook}),
+    };
+    json!({
+        "version": defib_presentation::api::API_VERSION, "model": header.model,
+        "cluster": header.cluster, "incident": header.incident, "program": header.version,
+        "mode": header.mode.to_string(), "from_start": header.from_start,
+        "begins_at_ms": header.begins_at.wall.0, "opened_at_ms": header.opened_at.wall.0, "until_ms": played.until.wall.0,
+        "ended": recording.end_reason, "turns": played.turns, "changes": changes,
+        "guard_left_out": played.skipped_guard,
+        "same": played.matching_actions.iter().map(|(at, action)| json!({"at_ms": at.wall.0, "act": act(action)})).collect::<Vec<_>>(),
+        "differs": played.action_diff.as_ref().map(|difference| json!({
+            "at_ms": difference.at.wall.0, "then": decision(&difference.recorded), "now": decision(&difference.replayed),
+        })),
+        "rows_same": played.matching_rows,
+        "row_differs": played.row_diff.as_ref().map(|row| json!({
+            "at_ms": row.at.wall.0,
+            "then": row.recorded, "now": row.replayed,
+        })),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renders_decisions_stacked_and_side_by_side() {
+        let blocker = |text: &str| ("when".to_owned(), text.to_owned(), "in 19s".to_owned());
+        let blocked = describe_decision(&ReplayDecision::Blocked(vec![blocker(
+            "apiserver-down has been open for 1s, 20s are asked",
+        )]));
+        let action = RecordedIntent {
+            step: "prod/R-1/1".to_owned(),
+            run: "R-1".to_owned(),
+            playbook: "restart-kubelet".to_owned(),
+            node: "cp1".to_owned(),
+            action: "restart-service kubelet".to_owned(),
+        };
+        let done = describe_decision(&ReplayDecision::Act(
+            action,
+            vec![("authority".to_owned(), "mode act, armed".to_owned())],
+        ));
+        let sides = [("then", blocked), ("now", done)];
+        assert_eq!(
+            render_stacked(&sides),
+            [
+                "    then  held",
+                "            when: apiserver-down has been open for 1s, 20s are asked; in 19s",
+                "    now   restart-kubelet cp1: restart-service kubelet",
+                "            authority: mode act, armed",
+            ]
+        );
+        let columns = render_side_by_side(&sides);
+        assert_eq!(
+            columns,
+            [
+                "  then  held                                        now   restart-kubelet cp1: restart-service",
+                "    when: apiserver-down has been open for 1s, 20s        kubelet",
+                "      are asked; in 19s                               authority: mode act, armed",
+            ]
+        );
+        assert!(columns.iter().all(|line| line.chars().count() <= 100), "{columns:#?}");
+    }
+}

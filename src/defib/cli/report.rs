@@ -1,0 +1,82 @@
+//! `defib report`: writes an incident's postmortem. Reads only the journal, so it needs no running daemon.
+
+use std::collections::BTreeSet;
+
+use defib_config::Config;
+use defib_engine::playbook::Playbook;
+use defib_engine::proof::PlaybookProof;
+use defib_journal::{heartbeat, writer_pid};
+use defib_presentation::api::WatchedCluster;
+use defib_presentation::report::postmortem::{PostmortemInput, build_postmortem, log_statements, render_markdown};
+use defib_system::clock::Clock;
+
+use super::incident::{IncidentSelector, LoadedIncident};
+use super::{CliExit, OutputFormat, print_json, print_line, self_invocation};
+use crate::compose;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib report                     the newest outage\n  \
+    defib report I-7 > I-7.md        to share it\n  \
+    defib report I-7 --output json | jq '.timeline'\n\n\
+    Each number in brackets is a row of the journal: `defib history --row 1234` shows it.\n\n\
+    Exit codes: 0 written, 2 misuse, or no such incident, 4 there is no journal, or no incident in it")]
+pub(super) struct ReportArgs {
+    #[command(flatten)]
+    selector: IncidentSelector,
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -> CliExit {
+    let incident = match args.selector.load(config) {
+        Ok(incident) => incident,
+        Err(exit) => return exit,
+    };
+    let cluster = config.clusters.iter().find(|entry| entry.name == incident.cluster);
+    let multi_cluster = config.clusters.len() > 1;
+    let watched = match cluster {
+        Some(cluster) => compose::cluster_info(cluster, multi_cluster),
+        None => WatchedCluster { name: incident.cluster.clone(), ..WatchedCluster::default() },
+    };
+    // The simulated machines run Talos.
+    let watched = WatchedCluster { talos: watched.talos || incident.is_model, ..watched };
+    let context = watched.text_context(config.mode);
+    let harmless = playbooks
+        .iter()
+        .filter(|playbook| playbook.proof == PlaybookProof::Harmless)
+        .map(|playbook| playbook.name.clone());
+    let harmless: BTreeSet<String> = harmless.collect();
+    let daemon_running = !incident.is_model && writer_pid(&config.journal_dir).is_some();
+    let postmortem = build_postmortem(PostmortemInput {
+        context,
+        incident: &incident.id,
+        rows: &incident.rows,
+        damaged: &incident.damaged.newest,
+        until_ms: journal_end_ms(&incident, daemon_running, config),
+        daemon_running,
+        simulated: incident.is_model,
+        has_network_checks: incident.is_model || !config.network_checks.is_empty(),
+        harmless_playbooks: &harmless,
+    });
+    // This always exists: the incident was found through its own row.
+    let Some(mut report) = postmortem else { return CliExit::Unknown };
+    report.node_logs = log_statements(&config.journal_dir, &report);
+    if args.output == OutputFormat::Json {
+        return print_json(&report);
+    }
+    render_markdown(&report, &self_invocation(config)).iter().for_each(|line| print_line(line));
+    CliExit::Success
+}
+
+/// Returns the last time that the journal covers, in Unix milliseconds. A simulation has its own clock.
+fn journal_end_ms(incident: &LoadedIncident, daemon_running: bool, config: &Config) -> i64 {
+    let last_ms = incident.rows.last().map_or(incident.opened_ms, |row| row.at_ms);
+    let alive_ms = match (daemon_running, incident.is_model) {
+        (true, _) => Some(Clock::start().now().wall.0),
+        (false, false) => heartbeat::last_heartbeat_ms(&config.journal_dir),
+        (false, true) => None,
+    };
+    alive_ms.map_or(last_ms, |alive_ms| alive_ms.max(last_ms))
+}

@@ -1,0 +1,87 @@
+//! `defib run`: the daemon. Its records go to stdout, its log to stderr.
+
+use std::os::unix::process::CommandExt;
+
+use defib_config::Config;
+use defib_engine::playbook::Playbook;
+use defib_engine::settings::OperatingMode;
+use defib_journal::{JournalError, NewRecord};
+use defib_presentation::report::line;
+use defib_system::wall_clock;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::{CliExit, build_runtime, credentials, init_logging, print_error, print_error_chain, print_line};
+use crate::compose;
+use crate::daemon::{self, DaemonError, DaemonExit};
+
+/// Warnings, and the state of each cluster whenever it changes.
+const DEFAULT_LOG_FILTER: &str = "warn,crate::state=info";
+
+pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
+    let unreadable = credentials::report_credential_faults(&config);
+    if !unreadable.is_empty() && config.mode != OperatingMode::Observe {
+        print_error(&format!(
+            "defib: {}: only observed until that is mended; nothing is started there by itself",
+            Vec::from_iter(unreadable).join(", ")
+        ));
+    }
+    init_logging(DEFAULT_LOG_FILTER);
+    raise_open_file_limit();
+    for text in compose::config_warnings(&config, &playbooks) {
+        tracing::warn!("{text}");
+    }
+    let runtime = match build_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return exit,
+    };
+    let sole_cluster = match config.clusters.as_slice() {
+        [cluster] => Some(cluster.name.clone()),
+        _ => None,
+    };
+    let print = move |record: &NewRecord| {
+        if let Some(line) = line::from_body(&record.body) {
+            // A reload may add other clusters.
+            let show_cluster =
+                sole_cluster.is_none() || !record.cluster.is_empty() && sole_cluster.as_ref() != Some(&record.cluster);
+            let cluster = if show_cluster { format!("{} ", record.cluster) } else { String::new() };
+            print_line(&format!("{} {cluster}{line}", wall_clock::format_time(record.at_ms)));
+        }
+    };
+    let result = runtime.block_on(daemon::run(config, playbooks, print));
+    // Do not wait for probes that still run, or for a disk that hangs.
+    runtime.shutdown_timeout(std::time::Duration::from_millis(100));
+    match result {
+        Ok(DaemonExit::Signal) => CliExit::Success,
+        Ok(DaemonExit::JournalChanged) => reexec(),
+        Err(error) => {
+            print_error_chain(&error);
+            match error {
+                DaemonError::Journal(JournalError::Locked { .. }) => CliExit::Blocked,
+                _ => CliExit::UsageError,
+            }
+        }
+    }
+}
+
+/// Raises the limit on open files as far as the system allows: each cluster needs nine connections, and a shell's
+/// default is 1,024 files.
+fn raise_open_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+        tracing::debug!(%error, "the limit on open files stays as it is");
+    }
+}
+
+/// Re-executes this binary in the same process, with the same arguments.
+fn reexec() -> CliExit {
+    let binary = match std::env::current_exe() {
+        Ok(binary) => binary,
+        Err(error) => {
+            print_error_chain(&error);
+            return CliExit::Unknown;
+        }
+    };
+    let error = std::process::Command::new(binary).args(std::env::args_os().skip(1)).exec();
+    print_error_chain(&error);
+    CliExit::Unknown
+}

@@ -1,0 +1,419 @@
+//! `defib status`: prints the daemon's view of each cluster. If the daemon does not respond, the state is read from its
+//! journal, so the command also works after the daemon has exited.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_config::Config;
+use defib_engine::record::RunOutcome;
+use defib_engine::settings::OperatingMode;
+use defib_journal::{JournalReader, RecordRow, heartbeat};
+use defib_presentation::api::{ClusterStateJson, WatchedCluster};
+use defib_presentation::history::{ClusterHistory, JournalHistory, RecordStamp};
+use defib_presentation::report::{COLUMNS, line, status_screen, terminal_rows, wrap};
+use defib_system::clock::Clock;
+use defib_system::wall_clock;
+use serde_json::{Value, json};
+
+use super::call::{DaemonClient, DaemonClientError, is_port_in_use, no_journal_message, unwatched_cluster_lines};
+use super::{
+    CliExit, OutputFormat, build_runtime, output, print_error, print_json, print_line, print_styled, recover,
+    report_journal_error, self_invocation,
+};
+use crate::compose;
+
+/// With more records than this since the daemon started, only the latest changes are shown.
+const MAX_RECORDS: usize = 20_000;
+const TERMINAL_HEIGHT: usize = 24;
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib status\n  \
+    defib status --watch\n  \
+    defib status --output json | jq '.clusters[0].pauses'\n\n\
+    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, or no daemon answers, 5 degraded, or at risk \
+    with --strict")]
+pub(super) struct StatusArgs {
+    /// How to write the result
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+    /// End with 5 also where a cluster is at risk
+    #[arg(long)]
+    strict: bool,
+    /// Go on until Ctrl-C: a terminal is redrawn every 2 seconds, a pipe gets each change (JSON: a line each)
+    #[arg(short, long)]
+    watch: bool,
+}
+
+/// The daemon's response. `None` if the request could not be made.
+type LiveStatus = Option<Result<Vec<ClusterStateJson>, DaemonClientError>>;
+
+pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
+    if !args.watch {
+        return print_status(args, config, fetch_status(config), || ());
+    }
+    let redraws = args.output == OutputFormat::Text && output::is_ansi_terminal();
+    let mut shown = None;
+    let mut exit = CliExit::Success;
+    while output::is_stdout_open() {
+        let response = fetch_status(config);
+        let key = change_key(&response);
+        if redraws {
+            exit = print_status(args, config, response, output::clear_screen);
+        } else if shown.as_ref() != Some(&key) {
+            let print_time = || {
+                if args.output == OutputFormat::Text {
+                    print_line(&format!("--- {}", wall_clock::format_date_time(Clock::start().now().wall.0)));
+                }
+            };
+            exit = print_status(args, config, response, print_time);
+        }
+        shown = Some(key);
+        std::thread::sleep(WATCH_INTERVAL);
+    }
+    exit
+}
+
+/// Returns the fields that make a response count as changed. Excludes metrics and durations, which change constantly.
+fn change_key(response: &LiveStatus) -> Option<Vec<Value>> {
+    let key_for = |state: &ClusterStateJson| {
+        let findings: Vec<_> = state.findings.iter().map(|finding| &finding.key).collect();
+        let proposed = state.proposal.as_ref().map(|proposal| &proposal.run);
+        let route = state.route.direct;
+        let ClusterStateJson { cluster, headline, mode, root, run, harm, pauses, .. } = state;
+        json!([cluster, headline.state, mode, root, findings, run, proposed, harm, pauses, route])
+    };
+    let Some(Ok(states)) = response else { return None };
+    Some(states.iter().map(key_for).collect())
+}
+
+/// Prints one response. Calls `before_output` after all reads and before the first line.
+fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before_output: impl FnOnce()) -> CliExit {
+    let records =
+        JournalReader::open(&config.journal_dir).and_then(|reader| reader.recent_records(MAX_RECORDS, None, &[]));
+    before_output();
+    let (live, daemon_error) = match response {
+        Some(Ok(states)) => (Some(states), None),
+        Some(Err(error)) => (None, Some(error)),
+        None => (None, None),
+    };
+    if let Some(error @ (DaemonClientError::UntrustedPeer { .. } | DaemonClientError::VersionMismatch(_))) =
+        &daemon_error
+    {
+        print_error(&format!("defib: {error}"));
+    }
+    let rows = match (records, &live) {
+        (Ok(page), _) => page.rows,
+        // A daemon answers even if its journal cannot be read.
+        (Err(_), Some(_)) => Vec::new(),
+        (Err(error), None) => return report_journal_error(&error),
+    };
+    let history = JournalHistory::from_rows(rows.iter().rev());
+    let holder = defib_journal::writer_pid(&config.journal_dir);
+    let unwatched = match &live {
+        Some(states) => unwatched_cluster_lines(config, states.iter().map(|state| state.cluster.as_str())),
+        None => Vec::new(),
+    };
+    // The journal proves neither current health nor a current outage, so only live responses decide the exit code.
+    let levels = live.iter().flatten().map(|state| state.headline.state);
+    let exit = CliExit::from_levels(levels, !unwatched.is_empty(), args.strict);
+    if args.output == OutputFormat::Json {
+        let document = status_json(&history, &rows, holder, live.as_deref());
+        if !args.watch {
+            return print_json(&document).max(exit);
+        }
+        print_line(&document.to_string());
+        return exit;
+    }
+    // An idle daemon writes no row for days, but its heartbeat is recent.
+    let last_ms = rows.first().map(|row| row.at_ms).max(heartbeat::last_heartbeat_ms(&config.journal_dir));
+    let now_ms = Clock::start().now().wall.0;
+    let command_prefix = self_invocation(config);
+    if let Some(states) = live {
+        render_status(states, unwatched, &history, &command_prefix).iter().for_each(|line| print_styled(line));
+        return exit;
+    }
+    let warning = match holder {
+        _ if matches!(daemon_error, Some(DaemonClientError::VersionMismatch(_))) => {
+            "? defib runs in another version; what follows is from its journal".to_owned()
+        }
+        Some(pid) => unresponsive_line(pid, last_ms, now_ms),
+        // The times in the journal are the model's, so no age is shown.
+        None if history.simulated => "? the rehearsal is over; what follows is how it ended".to_owned(),
+        None if is_port_in_use(config) => format!("? what follows may be old: {}", no_journal_message(config)),
+        None => not_running_line(last_ms, now_ms),
+    };
+    let watched: Vec<_> =
+        config.clusters.iter().map(|cluster| compose::cluster_info(cluster, config.clusters.len() > 1)).collect();
+    let states = states_from_journal(&history, watched, !config.network_checks.is_empty(), last_ms.unwrap_or(now_ms));
+    let surrounding = (vec![warning], vec![format!("MORE  {command_prefix} history")]);
+    render_clusters(states, surrounding, &history, &command_prefix).iter().for_each(|line| print_styled(line));
+    exit
+}
+
+/// Renders the output of `defib status` for a daemon's response. `notes` go below the clusters. `command_prefix` is the
+/// prefix for suggested commands.
+pub fn render_status(
+    states: Vec<ClusterStateJson>,
+    notes: Vec<String>,
+    history: &JournalHistory,
+    command_prefix: &str,
+) -> Vec<String> {
+    let mode = states.first().map_or(&history.mode, |state| &state.mode);
+    let pause_hint = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
+        String::new()
+    } else {
+        format!(". Before you restart a node yourself: `{command_prefix} pause --reason WHY`")
+    };
+    let footer = [format!("defib runs in mode {mode}{pause_hint}"), format!("MORE  {command_prefix} explain")];
+    render_clusters(states, (Vec::new(), notes.into_iter().chain(footer).collect()), history, command_prefix)
+}
+
+/// Returns the last journaled state of the configured clusters, and of other clusters with anything open. `at_ms` is
+/// the end of the journal.
+fn states_from_journal(
+    history: &JournalHistory,
+    mut watched: Vec<WatchedCluster>,
+    has_network_checks: bool,
+    at_ms: i64,
+) -> Vec<ClusterStateJson> {
+    for (name, cluster) in &history.clusters {
+        let open = !cluster.findings.is_empty() || !cluster.harms.is_empty() || cluster.route.is_some();
+        if open && watched.iter().all(|known| known.name != *name) {
+            watched.push(WatchedCluster { name: name.clone(), ..WatchedCluster::default() });
+        }
+    }
+    let to_state = |watched: WatchedCluster| {
+        // The simulated machines run Talos.
+        let watched = WatchedCluster { talos: watched.talos || history.simulated, ..watched };
+        let state = history.cluster(&watched.name).state_at(
+            watched.text_context(OperatingMode::Observe),
+            has_network_checks || history.simulated,
+            at_ms,
+        );
+        ClusterStateJson { simulated: history.simulated, ..state }
+    };
+    watched.into_iter().map(to_state).collect()
+}
+
+/// Renders the clusters, worst first, between `before` and `after`. A single cluster fits on one screen. The last
+/// action is included if there is room.
+fn render_clusters(
+    mut states: Vec<ClusterStateJson>,
+    (before, after): (Vec<String>, Vec<String>),
+    history: &JournalHistory,
+    command_prefix: &str,
+) -> Vec<String> {
+    let wrap_all = |lines: Vec<String>| lines.iter().flat_map(|line| wrap(line, 4, COLUMNS)).collect::<Vec<_>>();
+    let before = wrap_all(before);
+    let after = wrap_all(after);
+    let last = wrap_all(last_action_line(history).into_iter().collect());
+    states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
+    let room = TERMINAL_HEIGHT.saturating_sub(terminal_rows(&before) + terminal_rows(&after));
+    let render_cluster = |state: &ClusterStateJson| {
+        status_screen::render_status(state, &recover::plan::daemon_notices(state), command_prefix, room)
+    };
+    let lines: Vec<String> = states.iter().flat_map(render_cluster).collect();
+    let last = if terminal_rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
+    [before, lines, last, after].concat()
+}
+
+/// `last: restart-kubelet on cp1 worked, 2026-02-17T00:11:55Z`.
+fn last_action_line(history: &JournalHistory) -> Option<String> {
+    let (cluster, (row, body)) = history.last_action.as_ref()?;
+    let summary = if let Some(run) = history.cluster(cluster).runs.last()
+        && let Some((end, result)) = &run.result
+        && end.seq == row.seq
+        && result.outcome() == Some(RunOutcome::Recovered)
+    {
+        format!("{} on {} worked", run.decision.1.playbook, run.decision.1.node)
+    } else {
+        let line = line::from_body(body)?;
+        format!("{} {}", line.label, line.text)
+    };
+    Some(format!("last: {summary}, {}", wall_clock::format_date_time(row.at_ms)))
+}
+
+fn fetch_status(config: &Config) -> LiveStatus {
+    Some(build_runtime().ok()?.block_on(DaemonClient::new(&config.journal_dir).get("status")))
+}
+
+/// Returns the warning for an unlocked journal, with the age of the data. Times are Unix milliseconds; `last_ms` is
+/// `None` for an empty journal.
+fn not_running_line(last_ms: Option<i64>, now_ms: i64) -> String {
+    match last_ms {
+        Some(last_ms) => {
+            format!("? defib does not run since {}; what follows is that old", format_age(last_ms, now_ms))
+        }
+        None => "? defib does not run, and has written nothing".to_owned(),
+    }
+}
+
+/// Returns the warning for a process that holds the journal lock but does not respond: it is still reading the journal,
+/// or it hangs.
+fn unresponsive_line(pid: u32, last_ms: Option<i64>, now_ms: i64) -> String {
+    let last = last_ms.map_or("nothing is written yet".to_owned(), |last_ms| {
+        format!("the last sign of life is of {}, and what follows is that old", format_age(last_ms, now_ms))
+    });
+    format!(
+        "? defib (process {pid}) does not answer, so nothing is watched. Restart it, as a service with `sudo systemctl restart defib`; {last}"
+    )
+}
+
+fn format_age(last_ms: i64, now_ms: i64) -> String {
+    let age = Duration::from_secs(u64::try_from(now_ms.saturating_sub(last_ms) / 1000).unwrap_or(0));
+    format!("{} ({} ago)", wall_clock::format_date_time(last_ms), humantime::format_duration(age))
+}
+
+/// Builds the JSON document from the rows that still apply. `live` is `None` if the daemon does not respond.
+fn status_json(
+    history: &JournalHistory,
+    records: &[RecordRow],
+    holder: Option<u32>,
+    live: Option<&[ClusterStateJson]>,
+) -> Value {
+    // A row is shown as it was written, with keys that this version does not know.
+    let written: BTreeMap<i64, &Value> = records.iter().map(|row| (row.seq, &row.json)).collect();
+    let rows = |select: fn(&ClusterHistory) -> Vec<RecordStamp>| {
+        let selected =
+            history.clusters.iter().flat_map(|(name, cluster)| select(cluster).into_iter().map(move |row| (name, row)));
+        let row_json =
+            |(name, row): (_, RecordStamp)| json!({"at_ms": row.at_ms, "cluster": name, "body": written.get(&row.seq)});
+        selected.map(row_json).collect::<Vec<_>>()
+    };
+    json!({
+        "version": defib_presentation::api::API_VERSION,
+        "pid": holder,
+        "mode": history.mode,
+        "model": history.simulated,
+        "incidents": rows(|cluster| cluster.incidents.values().map(|(row, _)| *row).collect()),
+        "findings": rows(|cluster| cluster.findings.values().map(|(row, _)| *row).collect()),
+        "holds": rows(|cluster| cluster.blockers.values().map(|(row, _)| *row).collect()),
+        "routes": rows(|cluster| cluster.route.iter().map(|(row, _)| *row).collect()),
+        "harms": rows(|cluster| cluster.harms.values().map(|(row, _)| *row).collect()),
+        "clusters": live,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(at_ms: i64, kind: &str, body: Value) -> RecordRow {
+        RecordRow::from_columns(at_ms, at_ms, "prod", kind, body)
+    }
+
+    const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: No finding is open.";
+
+    /// Renders these rows (newest first) and collapses the output into one line.
+    fn rendered(rows: &[RecordRow], talos: bool) -> String {
+        let nodes = vec!["cp1".to_owned(), "cp2".to_owned()];
+        let addresses = vec!["192.0.2.1".to_owned()];
+        let watched = WatchedCluster { name: "prod".to_owned(), nodes, addresses, talos, ..WatchedCluster::default() };
+        let history = JournalHistory::from_rows(rows.iter().rev());
+        let lines = render_clusters(
+            states_from_journal(&history, vec![watched], false, 9),
+            Default::default(),
+            &history,
+            "defib",
+        );
+        lines.join(" ").split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn next_step_matches_cluster_type_without_daemon() {
+        let hung = json!({"finding": "etcd-member-hung", "scope": "cp1", "change": "raised"});
+        let incident = json!({"incident": "I-1", "state": "open", "root": "etcd-member-hung", "root_scope": "cp1", "findings": [hung]});
+        let rows = [row(2, "incident", incident), row(1, "finding", hung)];
+        assert!(rendered(&rows, false).contains("`crictl stop"));
+        assert!(rendered(&rows, true).contains("`talosctl -n 192.0.2.1 dmesg`"));
+    }
+
+    #[test]
+    fn reads_recent_change_from_journal_without_daemon() {
+        let rows = [row(1, "state", json!({"state": "outage", "changed": "suspect, 2m before: new namespace a"}))];
+        let watched = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
+        let states = states_from_journal(&JournalHistory::from_rows(&rows), vec![watched], false, 9);
+        assert_eq!(states[0].headline.recent_changes.as_deref(), Some("suspect, 2m before: new namespace a"));
+    }
+
+    #[test]
+    fn journal_without_open_findings_is_unknown_not_healthy() {
+        let finding =
+            |change| json!({"finding": "vip-lost", "scope": "cluster", "change": change, "text": "no answer"});
+        let mut rows = vec![
+            row(3, "finding", finding("cleared")),
+            row(2, "finding", finding("raised")),
+            row(1, "start", json!({"mode": "act"})),
+        ];
+        assert!(rendered(&rows, true).starts_with(NOTHING_OPEN) && !rendered(&rows, true).contains('✓'));
+        rows.remove(0);
+        let text = rendered(&rows, true);
+        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("cannot be reached at the VIP"), "{text}");
+    }
+
+    #[test]
+    fn route_survives_restart_until_reverted() {
+        let route = |direct| json!({"direct": direct, "ready": ["cp2"], "text": "direct to cp2: lost"});
+        let mut rows = vec![row(3, "start", json!({"mode": "observe"})), row(2, "route", route(true))];
+        assert!(rendered(&rows, true).contains("route the API works at cp2"));
+        rows.insert(0, row(4, "route", route(false)));
+        assert!(rendered(&rows, true).starts_with(NOTHING_OPEN) && !rendered(&rows, true).contains("route"));
+    }
+
+    #[test]
+    fn harm_survives_restart_until_acknowledged() {
+        let harm = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
+        let ack = |node: &str| json!({"command": "ack", "playbook": "restart-kubelet", "node": node, "by": "ann"});
+        let mut rows = vec![row(3, "start", json!({"mode": "act"})), row(2, "harm", harm)];
+        let shows_harm = |rows: &[RecordRow]| rendered(rows, true).contains("HAS STOPPED ACTING");
+        assert!(
+            shows_harm(&rows) && rendered(&rows, true).contains("`defib ack --cluster prod --playbook restart-kubelet")
+        );
+        rows.insert(0, row(4, "command", ack("cp2")));
+        assert!(shows_harm(&rows), "another node's");
+        rows.insert(0, row(5, "command", ack("cp1")));
+        assert!(!shows_harm(&rows));
+    }
+
+    #[test]
+    fn last_run_survives_restart() {
+        let rows = [
+            row(4, "start", json!({"mode": "observe"})),
+            row(3, "stop", json!({"text": "ended by SIGTERM"})),
+            row(2, "run", json!({"run": "R-1", "state": "done", "text": "the API server is ready"})),
+            row(1, "start", json!({"mode": "act"})),
+        ];
+        assert_eq!(JournalHistory::from_rows(rows.iter().rev()).mode, "observe");
+        assert!(rendered(&rows, true).contains("R-1 done: the API server is ready"), "{}", rendered(&rows, true));
+    }
+
+    #[test]
+    fn shows_data_age_when_daemon_is_not_running() {
+        let expected = "? defib does not run since 1970-01-01T00:00:01Z (2m 5s ago); what follows is that old";
+        assert_eq!(not_running_line(Some(1_000), 126_900), expected);
+        assert!(not_running_line(Some(5_000), 1_000).contains("(0s ago)"), "a clock that went back");
+    }
+
+    #[test]
+    fn harm_follows_cluster_and_node_renames() {
+        let successors = json!({"heirs": [{"from": "a", "to": "b", "sure": true, "nodes": {"x": ["n"]}}]});
+        let rows = [
+            ("b", "command", json!({"command": "ack", "playbook": "reboot", "node": "n"})),
+            ("", "heirs", successors),
+            ("a", "harm", json!({"run": "R-1", "playbook": "reboot", "node": "x"})),
+        ];
+        let rows = rows.map(|(cluster, kind, body)| RecordRow::from_columns(0, 0, cluster, kind, body));
+        let harms = |rows: &[RecordRow]| {
+            let history = JournalHistory::from_rows(rows.iter().rev());
+            let harms_in = |name| {
+                history.cluster(name).harms.keys().map(move |[playbook, node]| format!("{name} {playbook} {node}"))
+            };
+            Vec::from_iter(harms_in("a").chain(harms_in("b")))
+        };
+        assert_eq!((harms(&rows[1..]), harms(&rows)), (vec!["b reboot n".to_owned()], Vec::new()));
+        assert!(rendered(&rows[1..], true).contains("`defib ack --cluster b --playbook reboot --node n`"));
+    }
+}

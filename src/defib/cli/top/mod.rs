@@ -1,0 +1,152 @@
+//! `defib top`: a live terminal UI. It is read-only, and queries only the daemon's socket, never a cluster.
+//!
+//! [`watch`] stores the daemon's responses, [`screen`] renders them to lines, and [`terminal`] writes the changes.
+
+mod keys;
+mod nodes;
+mod overview;
+mod screen;
+mod terminal;
+mod watch;
+mod widgets;
+
+use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
+
+use defib_config::Config;
+use defib_presentation::api::{ClusterStateJson, EventRecordJson};
+use keys::KeyAction;
+use ratatui_core::terminal::Terminal;
+use screen::TopScreen;
+use terminal::{AnsiBackend, RawModeGuard};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+use watch::TopState;
+
+use super::call::{DaemonClient, DaemonClientError};
+use super::{CliExit, build_runtime, output, print_error, require_cluster, self_invocation};
+use crate::daemon::listen_for_signals;
+
+/// Minimum interval between two requests.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A slow daemon is polled less often, with a delay of at most this.
+const MAX_POLL_DELAY: Duration = Duration::from_secs(3);
+/// Often enough that the duration skips no second. Only cells that have changed are sent.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    defib top\n  \
+    defib top --cluster prod\n  \
+    ssh -t HOST sudo defib top\n\n\
+    Press ? for the keys, and q to leave. Without a terminal: defib status --watch\n\n\
+    Exit codes: 0 you left it, 2 misuse or no terminal, 4 the terminal failed")]
+pub(super) struct TopArgs {
+    /// Begin with this cluster; else the screen follows the one that is worst off
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+}
+
+pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
+    if let Some(name) = args.cluster.as_deref()
+        && let Err(exit) = require_cluster(name, config)
+    {
+        return exit;
+    }
+    let command_prefix = self_invocation(config);
+    if !io::stdin().is_terminal() || !output::is_ansi_terminal() {
+        print_error(&format!(
+            "defib: top needs a terminal (over SSH: ssh -t). Without one: {command_prefix} status --watch"
+        ));
+        return CliExit::UsageError;
+    }
+    let runtime = match build_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return exit,
+    };
+    match runtime.block_on(run_event_loop(TopScreen::new(command_prefix, args.cluster.clone()), config)) {
+        Ok(()) => CliExit::Success,
+        Err(error) => {
+            print_error(&format!("defib: the terminal cannot be used: {error}"));
+            CliExit::Unknown
+        }
+    }
+}
+
+/// Shows the screen until a key or a signal ends it.
+async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()> {
+    // Install the handlers first: an unhandled signal would leave the terminal in raw mode.
+    let mut shutdown = listen_for_signals().map_err(io::Error::other)?;
+    let mut sigquit = signal(SignalKind::quit())?;
+    let mut resized = signal(SignalKind::window_change())?;
+    let raw_mode = RawModeGuard::acquire()?;
+    let mut terminal = Terminal::new(AnsiBackend::new(output::uses_color()))?;
+    let mut keys = keys::spawn_key_reader();
+    let mut watch = TopState::default();
+    let (response_tx, mut responses) = mpsc::channel(1);
+    tokio::spawn(poll_daemon(DaemonClient::new(&config.journal_dir).quiet(), response_tx));
+    loop {
+        terminal.draw(|frame| screen.draw(&watch, Instant::now(), frame.buffer_mut()))?;
+        tokio::select! {
+            _ = shutdown.recv() => return Ok(()),
+            _ = sigquit.recv() => return Ok(()),
+            key = keys.recv() => match key {
+                None | Some(KeyAction::Quit) => return Ok(()),
+                Some(KeyAction::Suspend) => raw_mode.suspend().and_then(|()| terminal.clear())?,
+                Some(KeyAction::Redraw) => terminal.clear()?,
+                Some(key) => screen.handle_key(key, &watch),
+            },
+            Some(response) = responses.recv() => match response {
+                Ok((states, records)) => watch.update(states, &records, Instant::now()),
+                Err(error) => watch.set_failure(error_hint(&error, config)),
+            },
+            _ = resized.recv() => terminal.clear()?,
+            () = tokio::time::sleep(REDRAW_INTERVAL) => {}
+        }
+    }
+}
+
+/// The daemon's states, and its records since the last answer.
+type DaemonUpdate = Result<(Vec<ClusterStateJson>, Vec<EventRecordJson>), DaemonClientError>;
+
+/// Polls the daemon for its states and new records, one request at a time.
+async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdate>) {
+    let mut process = String::new();
+    let mut after = 0;
+    loop {
+        let started = Instant::now();
+        let mut response = client.get::<Vec<ClusterStateJson>>("status").await.map(|states| (states, Vec::new()));
+        if let Ok((states, records)) = &mut response {
+            // A new process counts its records from the start.
+            if let Some(first) = states.first()
+                && first.process != process
+            {
+                process.clone_from(&first.process);
+                after = 0;
+            }
+            *records = client.get::<Vec<EventRecordJson>>(&format!("history?after={after}")).await.unwrap_or_default();
+            after = records.last().map_or(after, |last| last.revision);
+        }
+        let elapsed = started.elapsed();
+        if response_tx.send(response).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL.saturating_sub(elapsed).max(elapsed * 2).min(MAX_POLL_DELAY)).await;
+    }
+}
+
+/// Explains a failed request and suggests what to do.
+fn error_hint(error: &DaemonClientError, config: &Config) -> String {
+    match error {
+        DaemonClientError::NotListening(_) if super::is_rehearsal(config) => {
+            "The rehearsal is over. `defib history` shows it.".to_owned()
+        }
+        DaemonClientError::NotListening(_) if defib_journal::writer_pid(&config.journal_dir).is_none() => {
+            "defib does not run, so nothing is watched. Start it: `defib run`. Or look once: `defib check`.".to_owned()
+        }
+        error => format!("No answer: {error}. To look without the daemon: `defib check`."),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,323 @@
+//! The whole screen: a header that says whether the data is live, one view, and a key bar.
+
+use std::time::Instant;
+
+use defib_presentation::api::{ClusterStateJson, HealthLevel};
+use defib_presentation::report::{status_screen, with_invocation};
+use defib_system::wall_clock;
+use ratatui_core::buffer::Buffer;
+use ratatui_core::style::Color;
+
+use super::keys::KeyAction;
+use super::overview::{ClusterRenderer, ViewSections, event_prefix, format_seconds};
+use super::watch::{TopEvent, TopState};
+use super::widgets::{
+    BADGE, BOLD, DIM, PLAIN, StyledLine, concat_lines, fit_width, justify, leading_level, level_style, line, paragraph,
+    side_by_side, status_line,
+};
+use crate::cli::recover::plan::daemon_notices;
+
+/// On a smaller screen only the states are shown.
+const MIN_SCREEN_SIZE: (usize, usize) = (40, 10);
+
+/// What the middle of the screen shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TopView {
+    Overview,
+    Findings,
+    Events,
+    Clusters,
+    Help,
+}
+
+/// Each view with its key and its name.
+const VIEWS: [(TopView, &str, &str); 5] = [
+    (TopView::Overview, "1", "now"),
+    (TopView::Findings, "2", "findings"),
+    (TopView::Events, "3", "events"),
+    (TopView::Clusters, "4", "clusters"),
+    (TopView::Help, "?", "help"),
+];
+
+const HELP: [(&str, &str); 16] = [
+    ("1  Esc", "now: the cause, your steps, what defib does next, and the nodes"),
+    ("2", "every finding with its causes, and the limits in use"),
+    ("3", "what defib found, decided and did, the newest first"),
+    ("4", "all clusters, the worst first. Enter opens one"),
+    ("Tab", "the next view"),
+    ("↑ ↓  k j", "scroll; also PgUp, PgDn, Home and End"),
+    ("← →  h l", "another cluster. Until you choose one, you see the worst"),
+    ("q  Ctrl-C", "leave. defib goes on watching"),
+    ("", ""),
+    ("signs", "✗ outage   ▼ degraded   ! at risk   ? unknown   ✓ healthy"),
+    ("▁▂▄▆█", "a bar for each answer since you opened this; · is unknown"),
+    ("", ""),
+    ("to act", "This screen changes nothing. In another terminal:"),
+    ("", "`defib recover` shows a plan, and asks before it acts"),
+    ("", "`defib pause --reason WHY` before you change a node"),
+    ("", "`defib explain` shows what blocks each playbook"),
+];
+
+/// UI state: the selected view, cluster and scroll position.
+pub(super) struct TopScreen {
+    /// The prefix for suggested `defib` commands.
+    command_prefix: String,
+    view: TopView,
+    /// `None` follows the cluster in the worst state.
+    cluster: Option<String>,
+    scroll_offset: usize,
+}
+
+impl TopScreen {
+    pub(super) fn new(command_prefix: String, cluster: Option<String>) -> TopScreen {
+        TopScreen { command_prefix, view: TopView::Overview, cluster, scroll_offset: 0 }
+    }
+
+    pub(super) fn handle_key(&mut self, key: KeyAction, watch: &TopState) {
+        match key {
+            KeyAction::SwitchCluster(delta) => self.move_selection(delta, watch),
+            KeyAction::Scroll(delta) if self.view == TopView::Clusters => self.move_selection(delta, watch),
+            KeyAction::Scroll(delta) => self.scroll_offset = self.scroll_offset.saturating_add_signed(delta),
+            KeyAction::ShowView(view) => self.show_view(view),
+            KeyAction::NextView => {
+                let next = VIEWS.iter().skip_while(|(view, ..)| *view != self.view).nth(1);
+                self.show_view(next.map_or(TopView::Overview, |(view, ..)| *view));
+            }
+            KeyAction::Quit | KeyAction::Suspend | KeyAction::Redraw => {}
+        }
+    }
+
+    fn show_view(&mut self, view: TopView) {
+        self.view = view;
+        self.scroll_offset = 0;
+    }
+
+    fn move_selection(&mut self, delta: isize, watch: &TopState) {
+        let index = self.selected_index(watch).saturating_add_signed(delta).min(watch.states.len().saturating_sub(1));
+        if let Some(state) = watch.states.get(index) {
+            self.cluster = Some(state.cluster.clone());
+            self.scroll_offset = 0;
+        }
+    }
+
+    fn selected_index(&self, watch: &TopState) -> usize {
+        watch.states.iter().position(|state| Some(&state.cluster) == self.cluster.as_ref()).unwrap_or(0)
+    }
+
+    pub(super) fn draw(&mut self, watch: &TopState, now: Instant, buffer: &mut Buffer) {
+        let area = buffer.area;
+        let lines = self.render(watch, now, area.width.into(), area.height.into());
+        for (y, line) in (0..area.height).zip(&lines) {
+            buffer.set_line(0, y, line, area.width);
+        }
+    }
+
+    fn render(&mut self, watch: &TopState, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
+        let state = watch.states.get(self.selected_index(watch));
+        let stale_reason = watch.stale_reason(now);
+        if width < MIN_SCREEN_SIZE.0 || height < MIN_SCREEN_SIZE.1 {
+            let mut lines = Vec::new();
+            if stale_reason.is_some() {
+                lines.push(line("STALE", BADGE.fg(Color::Red)));
+            }
+            if state.is_some_and(|state| state.simulated) {
+                lines.push(line("MODEL", BADGE));
+            }
+            for state in &watch.states {
+                lines.push(concat_lines([state_label(state), line(format!(" {}", state.cluster), BOLD)]));
+            }
+            lines.push(line("too small; q quits", DIM));
+            return lines;
+        }
+        let mut lines = vec![header_line(watch, state, now, width)];
+        if let Some(reason) = &stale_reason {
+            lines.extend(side_by_side(
+                Vec::new(),
+                1,
+                paragraph(&with_invocation(reason, &self.command_prefix), BOLD, width - 1),
+            ));
+        }
+        let rows = (height - 1).saturating_sub(lines.len());
+        let sections = self.view_sections(watch, state, now, (width, rows));
+        let mut view = self.scroll(sections, rows, width);
+        // Dim stale data, so that it is not mistaken for the current state.
+        if stale_reason.is_some() && self.view != TopView::Help {
+            view.iter_mut().flat_map(|line| &mut line.spans).for_each(|span| span.style = DIM);
+        }
+        lines.extend(view);
+        lines.resize(height - 1, StyledLine::default());
+        lines.push(self.key_bar(watch.states.len() > 1, width));
+        lines
+    }
+
+    fn view_sections(
+        &mut self,
+        watch: &TopState,
+        state: Option<&ClusterStateJson>,
+        now: Instant,
+        (width, rows): (usize, usize),
+    ) -> ViewSections {
+        let renderer =
+            state.map(|state| ClusterRenderer { watch, state, command_prefix: &self.command_prefix, now, width });
+        let middle = match (self.view, renderer) {
+            (TopView::Help, _) => {
+                let row = |(keys, text): &(&str, &str)| {
+                    side_by_side(
+                        vec![line(format!(" {keys}"), BOLD)],
+                        12,
+                        paragraph(&with_invocation(text, &self.command_prefix), PLAIN, width - 12),
+                    )
+                };
+                HELP.iter().flat_map(row).collect()
+            }
+            (_, None) => Vec::new(),
+            (TopView::Overview, Some(renderer)) => return renderer.overview(rows),
+            (TopView::Findings, Some(renderer)) => findings_view(&renderer),
+            (TopView::Events, Some(renderer)) => {
+                let event_lines = |event: &TopEvent| {
+                    side_by_side(vec![event_prefix(event)], 20, paragraph(&event.line.text, PLAIN, width - 21))
+                };
+                side_by_side(Vec::new(), 1, renderer.events().flat_map(event_lines).collect())
+            }
+            (TopView::Clusters, Some(_)) => {
+                self.scroll_offset = (self.selected_index(watch) + 3).saturating_sub(rows);
+                return clusters_view(watch, self.selected_index(watch), now, width);
+            }
+        };
+        ViewSections { middle, ..ViewSections::default() }
+    }
+
+    /// Fits a view into `rows` rows. If the middle section overflows, its last row shows how many lines are hidden.
+    fn scroll(
+        &mut self,
+        ViewSections { above, mut middle, below }: ViewSections,
+        rows: usize,
+        width: usize,
+    ) -> Vec<StyledLine> {
+        let room = rows.saturating_sub(above.len() + below.len());
+        if middle.len() <= room {
+            self.scroll_offset = 0;
+        } else {
+            let shown = room.saturating_sub(1);
+            let hidden = middle.len() - shown;
+            self.scroll_offset = self.scroll_offset.min(hidden);
+            let hints = [("↑", self.scroll_offset), ("↓", hidden - self.scroll_offset)];
+            let hints =
+                hints.iter().filter(|(_, count)| *count > 0).map(|(arrow, count)| format!(" {arrow} {count} more "));
+            let more = justify(StyledLine::default(), line(hints.collect::<String>(), BADGE), width - 1);
+            middle = middle.into_iter().skip(self.scroll_offset).take(shown).chain([more]).collect();
+        }
+        [above, middle, below].concat()
+    }
+
+    fn key_bar(&self, multi_cluster: bool, width: usize) -> StyledLine {
+        let key = |key: &str, name: &str, selected: bool| {
+            if selected {
+                line(format!(" {key} {name} "), BADGE)
+            } else {
+                concat_lines([line(format!(" {key}"), BOLD), line(format!(" {name} "), DIM)])
+            }
+        };
+        let views = concat_lines(VIEWS.iter().map(|(view, sign, name)| key(sign, name, *view == self.view)));
+        let mut other_keys = Vec::new();
+        if width >= 80 {
+            other_keys.push(key("↑↓", "scroll", false));
+            if multi_cluster {
+                other_keys.push(key("←→", "cluster", false));
+            }
+        }
+        other_keys.push(key("q", "quit", false));
+        justify(views, concat_lines(other_keys), width)
+    }
+}
+
+/// `✗ Outage`.
+fn state_label(state: &ClusterStateJson) -> StyledLine {
+    let (level, title, _) = state.headline.summary();
+    status_line(&format!("{} {title}", level.symbol()))
+}
+
+/// Renders the header: the mode, a count of clusters per state, and whether the data is live.
+fn header_line(watch: &TopState, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> StyledLine {
+    let simulated = state.is_some_and(|state| state.simulated);
+    let model_notice = if simulated { " MODEL: nothing here is real " } else { "" };
+    let state = match (state, watch.stale_reason(now), watch.age(now)) {
+        (Some(state), None, _) => state,
+        (_, _, Some(age)) => {
+            let text = format!(" STALE: what follows is {age} old {model_notice}");
+            return line(format!("{text:<width$}"), BADGE.fg(Color::Red));
+        }
+        _ => return line(" no data", BOLD),
+    };
+    let mut left = vec![line(" defib ", BOLD)];
+    if simulated {
+        left.push(line(model_notice, BADGE.fg(Color::Magenta)));
+    }
+    left.push(line(format!(" mode {} ", state.mode), DIM));
+    if watch.states.len() > 1 {
+        for level in HealthLevel::ALL.into_iter().rev() {
+            let count = watch.states.iter().filter(|state| state.headline.state == level).count();
+            let text = format!("{} {count} {}", level.symbol(), level.title().to_lowercase());
+            if count > 0 {
+                left.push(concat_lines([line(" ", PLAIN), status_line(&text), line(" ", PLAIN)]));
+            }
+        }
+    }
+    let live = [
+        line(" ● ", level_style(HealthLevel::Healthy)),
+        line(format!("live {} ", wall_clock::format_time(watch.time_ms(state, now))), DIM),
+    ];
+    justify(concat_lines(left), concat_lines(live), width)
+}
+
+/// Renders the findings as `defib explain` does, followed by the limits in use.
+fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
+    let style_line = |text: &String| {
+        let heading = text.split([' ', ',']).next().is_some_and(|word| word.len() > 2 && word == word.to_uppercase());
+        match leading_level(text) {
+            Some(level) => line(text, level_style(level)),
+            None => line(text, if heading { BOLD } else { PLAIN }),
+        }
+    };
+    let mut lines: Vec<StyledLine> =
+        status_screen::render_explain(renderer.state, &daemon_notices(renderer.state), renderer.command_prefix)
+            .iter()
+            .map(style_line)
+            .collect();
+    let limits = renderer.limit_gauges();
+    if !limits.is_empty() {
+        lines.extend([StyledLine::default(), line("LIMITS IN USE", BOLD)]);
+    }
+    lines.extend(side_by_side(Vec::new(), 2, limits));
+    lines.into_iter().map(|line| fit_width(line, renderer.width)).collect()
+}
+
+/// A line for each cluster, with its duration and its cause.
+fn clusters_view(watch: &TopState, selected: usize, now: Instant, width: usize) -> ViewSections {
+    let name_width =
+        watch.states.iter().map(|state| state.cluster.chars().count()).max().unwrap_or(0).clamp(7, width / 4);
+    let row = |mark: &str, [name, state, duration, cause]: [StyledLine; 4]| {
+        let cells = [
+            line(mark, BOLD),
+            fit_width(name, name_width),
+            line("  ", PLAIN),
+            fit_width(state, 12),
+            fit_width(duration, 8),
+            cause,
+        ];
+        fit_width(concat_lines(cells), width)
+    };
+    let cluster = |(index, state): (usize, &ClusterStateJson)| {
+        let name = line(&state.cluster, if index == selected { BADGE } else { BOLD });
+        let duration = line(watch.state_duration(state, now).map(format_seconds).unwrap_or_default(), BOLD);
+        // The cause of a risk does not name the risk.
+        let cause = match &state.headline.cause {
+            Some(cause) if state.headline.state != HealthLevel::Risk => cause,
+            _ => &state.headline.sentence,
+        };
+        let cause = line(cause, if state.headline.state == HealthLevel::Healthy { DIM } else { PLAIN });
+        row(if index == selected { " > " } else { "   " }, [name, state_label(state), duration, cause])
+    };
+    let above = vec![row("   ", ["cluster", "state", "for", "cause"].map(|title| line(title, DIM)))];
+    ViewSections { above, middle: watch.states.iter().enumerate().map(cluster).collect(), below: Vec::new() }
+}

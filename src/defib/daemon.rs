@@ -1,0 +1,373 @@
+//! `defib run`: wires up the observer, the engine, the journal, the executor and the listener.
+//!
+//! The loop never blocks on the disk, a target or the terminal: every port hands its work to another thread. One thread
+//! talks to the clusters and decodes their responses. Before each iteration, the loop drains all pending events.
+//!
+//! SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 stop the daemon within 2 s. If Talos would leave an action half done after a
+//! disconnect, the daemon first waits for Talos to respond (see [`shutdown`]). An action with no known outcome is
+//! recorded as *unknown* and counts against its limits. SIGHUP reloads the configuration (see [`reload`]).
+//!
+//! Without a usable journal, defib only observes, and says so everywhere. When the journal becomes usable again, defib
+//! exits, so that the next start reads its contents. defib does not start if another instance has the journal open.
+//! Without a daemon, `defib recover` runs the same loop ([`run_in_process`]) for the duration of its run, without the
+//! listener.
+
+#[cfg(test)]
+mod agreement_tests;
+mod assembly;
+mod backup;
+mod constraints;
+mod hub_settings;
+mod logs;
+mod ports;
+mod real_backend;
+pub mod rehearsal;
+mod reload;
+pub mod replay;
+mod self_monitor;
+mod serve;
+mod shutdown;
+mod startup;
+mod systemd;
+mod thread;
+mod uptime;
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use assembly::{AssembledDaemon, DaemonParts};
+pub use constraints::map_host_names;
+use defib_clusters::api_fallback::ApiFallbacks;
+use defib_clusters::logs::LogDirectory;
+use defib_config::Config;
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::playbook::Playbook;
+use defib_engine::route::ApiRoute;
+use defib_engine::time::{ClockReading, MonotonicTime};
+use defib_formats::sanitize::format_error_chain;
+use defib_journal::body::{StartBody, TextBody};
+use defib_journal::{JournalError, NewRecord, RecordBody, WriteBatch};
+use defib_presentation::hub::{QueuedCommand, StatusHub};
+use defib_presentation::web::WebListener;
+use defib_presentation::{metrics, web};
+use defib_system::clock::Clock;
+use hub_settings::{describe_cluster, hub_settings, start_record};
+use ports::{DaemonPorts, spawn_printer};
+use real_backend::RealBackend;
+use reload::{ConfigManager, LoadedConfig, NotifierThread, ReloadAttempt};
+use shutdown::{ControllingTerminal, RELOAD_SIGNAL, close_journal, drain_in_flight, next_signal};
+pub use shutdown::{SignalReceiver, listen_for_signals};
+use startup::DaemonStartup;
+use systemd::SystemdNotifier;
+use thiserror::Error;
+use tokio::sync::mpsc;
+
+use crate::compose;
+use crate::driver::EngineDriver;
+
+/// Capacity of the queue of observations and outcomes. When it is full, the observers wait.
+const EVENT_QUEUE_CAPACITY: usize = 1024;
+/// Capacity of the queue of journal acknowledgements. Larger than the journal's own queue, so that an acknowledgement
+/// always fits.
+const JOURNAL_ACK_CAPACITY: usize = 1024;
+const MAX_EVENTS_PER_TURN: usize = 256;
+/// How often to check that the journal still exists, even without writes.
+const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Why the daemon failed to start.
+#[derive(Debug, Error)]
+pub enum DaemonError {
+    /// The journal cannot be opened.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// The listener's address is in use, or does not belong to this host.
+    #[error("cannot listen on {address}")]
+    Listen { address: std::net::SocketAddr, source: std::io::Error },
+    /// The journal belongs to a rehearsal. Its reservations and times are not those of a real cluster.
+    #[error("the journal in {} is a rehearsal's; name another folder", .0.display())]
+    RehearsalJournal(PathBuf),
+    /// Another recorder for metrics is installed already.
+    #[error("cannot install the metrics recorder")]
+    Metrics(#[from] metrics_exporter_prometheus::BuildError),
+    /// The API fallback thread did not start.
+    #[error("cannot start the lifelines")]
+    ApiFallback(#[source] std::io::Error),
+    /// The thread that serves requests did not start.
+    #[error("cannot start the thread that answers")]
+    ServeThread(#[source] std::io::Error),
+    /// The thread that talks to the clusters did not start.
+    #[error("cannot start the thread that asks the clusters")]
+    ProbeThread(#[source] std::io::Error),
+    /// The dashboard's token cannot be made.
+    #[error("cannot make the dashboard's token")]
+    Token(#[source] std::io::Error),
+    /// The handlers for signals cannot be installed.
+    #[error("cannot hear signals")]
+    Signals(#[source] std::io::Error),
+    /// `defib recover` needs the socket for its one command.
+    #[error("cannot make the socket {}", path.display())]
+    Socket { path: PathBuf, source: std::io::Error },
+    /// The thread that sends messages did not start.
+    #[error("cannot start the thread that notifies people")]
+    NotifyThread(#[source] std::io::Error),
+    /// The thread that receives the machines' logs did not start.
+    #[error("cannot start the thread that receives logs")]
+    LogsThread(#[source] std::io::Error),
+    /// The thread that prints records did not start.
+    #[error("cannot start the thread that prints the story")]
+    PrinterThread(#[source] std::io::Error),
+}
+
+/// Why the daemon stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DaemonExit {
+    Signal,
+    /// The journal became usable again, or was removed or replaced. Only a restart reads its contents, and defib must
+    /// not act without them.
+    JournalChanged,
+}
+
+/// Runs until a signal arrives. `print` prints one record; it may block, because it has its own thread.
+///
+/// # Errors
+/// [`DaemonError`], before any cluster was probed.
+pub async fn run(
+    config: Config,
+    playbooks: Vec<Playbook>,
+    print: impl FnMut(&NewRecord) + Send + 'static,
+) -> Result<DaemonExit, DaemonError> {
+    let clock = Clock::start();
+    let signals = listen_for_signals()?;
+    let mut startup = DaemonStartup::open(&config, clock)?;
+    let recorder = metrics::install_recorder()?;
+    // Start these first, so that clients that reconnect after a crash get the same route as before.
+    let routes = &startup.constraints.state_at(clock.now()).routes;
+    let fallbacks = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::ApiFallback)?;
+    let listener =
+        web::bind(config.listen).await.map_err(|source| DaemonError::Listen { address: config.listen, source })?;
+    let mut listening = WebListener::new(listener, recorder, &config.host_names).map_err(DaemonError::Token)?;
+    listening.metrics_listen.clone_from(&config.metrics_listen);
+    run_loop(config, playbooks, print, startup, (fallbacks, Some(listening)), signals).await
+}
+
+/// Runs for one cluster, without the listener, until `signals` receives a message. `defib recover` uses this if no
+/// daemon is running, and sends its command over the journal's socket as usual.
+///
+/// # Errors
+/// [`DaemonError`], before any cluster was probed. Here, an unusable journal is an error, too.
+pub async fn run_in_process(
+    mut config: Config,
+    cluster: &str,
+    playbooks: Vec<Playbook>,
+    print: impl FnMut(&NewRecord) + Send + 'static,
+    signals: SignalReceiver,
+) -> Result<(), DaemonError> {
+    let clock = Clock::start();
+    let startup = DaemonStartup::open(&config, clock)?;
+    if let Err(error) = &startup.journal {
+        return Err(error.clone().into());
+    }
+    // Filter only after opening the journal, which must still see the other clusters as configured.
+    config.clusters.retain(|entry| entry.name == cluster);
+    run_loop(config, playbooks, print, startup, (ApiFallbacks::default(), None), signals).await.map(drop)
+}
+
+/// Starts everything around the loop, and runs the loop.
+async fn run_loop(
+    config: Config,
+    playbooks: Vec<Playbook>,
+    print: impl FnMut(&NewRecord) + Send + 'static,
+    mut startup: DaemonStartup,
+    (fallbacks, listening): (ApiFallbacks, Option<WebListener>),
+    mut signals: SignalReceiver,
+) -> Result<DaemonExit, DaemonError> {
+    let clock = startup.clock;
+    let without_journal = startup.journal.as_ref().err().map(|error| format_error_chain(error));
+    if let Some(reason) = &without_journal {
+        tracing::error!("observing only, nothing will be started: {reason}");
+    }
+    let settings = compose::engine_settings(&config, playbooks.clone());
+    let is_daemon = listening.is_some();
+    let is_daemon_with_journal = is_daemon && without_journal.is_none();
+    let journal_restored =
+        self_monitor::wait_for_journal(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
+    let start_record = build_start_record(&config, &settings, &startup, without_journal.clone());
+    let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
+    let journal = startup.journal.map(Arc::new).map_err(|error| format_error_chain(&error));
+    let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let saved = startup.constraints.state_at(clock.now()).clone();
+    let parts = DaemonParts {
+        clock,
+        settings: &settings,
+        hub_settings: hub_settings(&config, &settings, without_journal.clone()),
+        constraints: startup.constraints,
+        journal,
+        journal_dir: &config.journal_dir,
+        listening,
+        print_tx: spawn_printer(print)?,
+        start_record,
+    };
+    let make_backend = |hub: &Arc<StatusHub>| {
+        let snapshots = if is_daemon_with_journal { Some(Arc::clone(hub)) } else { None };
+        RealBackend::start(&config, fallbacks, events, clock, snapshots)
+    };
+    let AssembledDaemon { hub, mut commands, mut journal_acks, mut driver, started_at, _servers } =
+        AssembledDaemon::new(parts, make_backend)?;
+    driver.ports.append(startup.machines_batch);
+    logs::move_log_dirs(&LogDirectory::in_journal_dir(&config.journal_dir), &startup.successors);
+    if without_journal.is_none() {
+        tokio::spawn(self_monitor::write_heartbeats(config.journal_dir.clone()));
+    }
+    driver.ports.systemd = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
+    let in_flight = driver.ports.backend.in_flight().clone();
+    let notifier = NotifierThread::new(&hub, weak_journal, is_daemon);
+    let loaded = LoadedConfig { config, playbooks };
+    let mut config_manager = ConfigManager::start(loaded, (saved, started_at), without_journal, notifier)?;
+    let _logs = if is_daemon_with_journal { logs::spawn_log_thread(config_manager.subscribe(), &hub)? } else { None };
+    let mut reloads = spawn_reload_task(&hub, &config_manager, is_daemon);
+    tokio::pin!(journal_restored);
+    let inputs = LoopInputs {
+        signals: &mut signals,
+        reloads: &mut reloads,
+        journal_acks: &mut journal_acks,
+        commands: &mut commands,
+        incoming: &mut incoming,
+    };
+    let (reason, exit) =
+        run_until_exit(&mut driver, &mut config_manager, inputs, &mut journal_restored, is_daemon, clock).await;
+    let announce = |text: String| driver.ports.log_lifecycle(RecordBody::ShuttingDown(TextBody { text }), clock);
+    let final_outcomes = drain_in_flight(&in_flight, &mut incoming, &mut signals, announce).await;
+    driver.ports.write_shutdown(reason, final_outcomes, clock);
+    drop(config_manager);
+    close_journal(driver);
+    Ok(exit)
+}
+
+/// Builds the journal record that describes this start and what the previous process left.
+fn build_start_record(
+    config: &Config,
+    settings: &FleetSettings,
+    startup: &DaemonStartup,
+    without_journal: Option<String>,
+) -> StartBody {
+    let unproven = settings.playbooks.iter().filter(|playbook| !playbook.proof.is_sufficient());
+    StartBody {
+        clusters: config.clusters.iter().map(describe_cluster).collect(),
+        journal: Some(config.journal_dir.display().to_string()),
+        listen: Some(config.listen.to_string()),
+        unproven: unproven.map(|playbook| playbook.name.clone()).collect(),
+        last_heartbeat_ms: startup.last_alive_ms,
+        interrupted: startup.interrupted.clone(),
+        unfinished_runs: startup.unfinished_runs.clone(),
+        damaged: startup.damaged.clone(),
+        without_journal,
+        ..start_record(settings)
+    }
+}
+
+/// Starts the task that reads the configuration for each reload request, and returns its results. Only a daemon
+/// reloads.
+fn spawn_reload_task(
+    hub: &StatusHub,
+    config_manager: &ConfigManager,
+    is_daemon: bool,
+) -> mpsc::Receiver<ReloadAttempt> {
+    let (reload_tx, reloads) = mpsc::channel(1);
+    if is_daemon && let Some(requests) = hub.take_reload_receiver() {
+        tokio::spawn(reload::serve_reload_requests(requests, config_manager.subscribe(), reload_tx));
+    }
+    reloads
+}
+
+/// The channels that wake the loop. They are borrowed, because they must stay open during the shutdown.
+struct LoopInputs<'a> {
+    signals: &'a mut SignalReceiver,
+    reloads: &'a mut mpsc::Receiver<ReloadAttempt>,
+    journal_acks: &'a mut mpsc::Receiver<EngineEvent>,
+    commands: &'a mut mpsc::Receiver<QueuedCommand>,
+    /// Observations and step outcomes.
+    incoming: &'a mut mpsc::Receiver<EngineEvent>,
+}
+
+/// Feeds events to the engine until a signal arrives or the journal changes. Returns what ended the loop.
+async fn run_until_exit(
+    driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+    config_manager: &mut ConfigManager,
+    inputs: LoopInputs<'_>,
+    mut journal_restored: impl Future<Output = ()> + Unpin,
+    is_daemon: bool,
+    clock: Clock,
+) -> (&'static str, DaemonExit) {
+    let LoopInputs { signals, reloads, journal_acks, commands, incoming } = inputs;
+    let terminal = ControllingTerminal::detect();
+    let journal_replaced = Arc::clone(&driver.ports.journal_replaced);
+    let mut pending: VecDeque<EngineEvent> = VecDeque::new();
+    let mut last_journal_check = clock.tick();
+    loop {
+        let wake = run_turn(driver, pending.drain(..), clock.now());
+        if clock.tick().since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
+            // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
+            last_journal_check = clock.tick();
+            let watched = driver.ports.constraints.take_dirty();
+            driver.ports.append(WriteBatch { watched, ..WriteBatch::default() });
+        }
+        let wake = clock.to_instant(wake.unwrap_or_else(|| clock.tick()).max(clock.tick()));
+        tokio::select! {
+            biased;
+            reason = next_signal(signals) => {
+                if !is_daemon || reason != RELOAD_SIGNAL || terminal.is_gone() {
+                    driver.ports.systemd.notify_stopping();
+                    break (reason, DaemonExit::Signal);
+                }
+                let hub = Arc::clone(&driver.ports.hub);
+                tokio::spawn(async move { hub.reload(reason.to_owned()).await });
+            }
+            () = &mut journal_restored => break ("its journal, which can be used again", DaemonExit::JournalChanged),
+            () = journal_replaced.notified(), if is_daemon => break ("its journal, which was taken from under it", DaemonExit::JournalChanged),
+            Some(reloaded) = reloads.recv() => config_manager.finish_reload(reloaded, driver, clock),
+            Some(ack) = journal_acks.recv() => pending.push_back(ack),
+            Some(command) = commands.recv() => pending.push_back(driver.ports.accept_command(command)),
+            Some(event) = incoming.recv() => pending.push_back(event),
+            () = tokio::time::sleep_until(wake.into()) => {}
+        }
+        while pending.len() < MAX_EVENTS_PER_TURN {
+            let Ok(event) = journal_acks.try_recv().or_else(|_| incoming.try_recv()) else { break };
+            pending.push_back(event);
+        }
+        for event in &mut pending {
+            metrics::record_event(event);
+            driver.identify_machine(event, || config_manager.settings(), clock.now());
+        }
+    }
+}
+
+/// Runs one loop iteration and updates the liveness indicators.
+fn run_turn<O: ClusterBackend>(
+    driver: &mut EngineDriver<DaemonPorts<O>>,
+    events: impl IntoIterator<Item = EngineEvent>,
+    now: ClockReading,
+) -> Option<MonotonicTime> {
+    let wake = driver.run_turn(events, now);
+    let DaemonPorts { hub, systemd, .. } = &mut driver.ports;
+    hub.record_iteration();
+    systemd.on_turn(now.mono, || hub.all_states_known(), || hub.worst_state_line());
+    driver.ports.write_state_rows(now);
+    driver.ports.write_layer_rows(now);
+    driver.ports.flush_uptime_if_due(now);
+    metrics::record_heartbeat(now.wall.0);
+    wake
+}
+
+/// The daemon's access to the clusters, real or simulated.
+trait ClusterBackend {
+    /// Probes a target immediately.
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
+    /// Starts a step. `host_name` is the one that the target machine first reported.
+    fn start_step(&mut self, step: StepPermit, host_name: Option<&str>);
+    /// Sets the route for clients of the cluster's API servers.
+    fn set_route(&mut self, cluster: &ClusterId, route: ApiRoute);
+}

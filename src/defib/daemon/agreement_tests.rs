@@ -1,0 +1,307 @@
+//! Checks, for each second of every rehearsal, that `status` with and without a daemon, the dashboard, the
+//! notifications and `report` agree.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use defib_config::playbook;
+use defib_engine::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::playbook::Playbook;
+use defib_engine::record::JournalBatch;
+use defib_engine::saved::SavedState;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, MonotonicTime};
+use defib_journal::{NewRecord, RecordBody, RecordRow, records};
+use defib_presentation::api;
+use defib_presentation::api::{ClusterStateJson, FindingKeyJson, HealthLevel, StateContext, WatchedCluster};
+use defib_presentation::history::JournalHistory;
+use defib_presentation::hub::HubSettings;
+use defib_presentation::notify::thread::NotificationThread;
+use defib_presentation::report::recorded::StateRecorder;
+use defib_presentation::report::{postmortem, status_screen};
+use defib_simulator::scenario::Scenario;
+use defib_simulator::world::{CLUSTER, START_TIME, SimulatedWorld};
+use defib_simulator::{scenario, world};
+
+use crate::daemon::rehearsal::QUIET_PERIOD;
+use crate::driver::{EngineDriver, EnginePorts};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Collects the engine's requests in one turn.
+#[derive(Default)]
+struct CapturingPorts {
+    batches: Vec<JournalBatch>,
+    probes: Vec<(ProbeTarget, ProbeKind)>,
+    steps: Vec<StepPermit>,
+    states: StateRecorder,
+}
+
+impl EnginePorts for CapturingPorts {
+    fn write_batch(&mut self, batch: JournalBatch) {
+        self.batches.push(batch);
+    }
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
+        self.probes.push((target, kind));
+    }
+    fn start_step(&mut self, step: StepPermit) {
+        self.steps.push(step);
+    }
+    fn route(&mut self, _: &ClusterId, _: defib_engine::route::ApiRoute) {}
+    fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
+        self.states.observe(cluster, status);
+    }
+}
+
+fn test_cluster() -> WatchedCluster {
+    let numbered = |prefix: &str| (1..=3).map(|number| format!("{prefix}{number}")).collect();
+    let nodes = numbered("cp");
+    let addresses = numbered("192.0.2.");
+    let vip = Some("192.0.2.100:6443".to_owned());
+    WatchedCluster { name: CLUSTER.to_owned(), nodes, addresses, vip, talos: true, ..WatchedCluster::default() }
+}
+
+/// Returns the engine's settings for a story, with every playbook allowed that defib may run by itself.
+fn story_settings(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> FleetSettings {
+    let mut settings = world::model_settings(3, mode, playbooks.to_vec());
+    let is_allowed =
+        |candidate: &&Playbook| !candidate.is_manual_only() && playbook::superseded_by(playbooks, candidate).is_none();
+    let allows = |name: &String| playbooks.iter().filter(is_allowed).any(|candidate| candidate.name == *name);
+    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(allows));
+    if story.on_hypervisor.is_some() {
+        world::enable_hypervisor_probes(&mut settings);
+    }
+    settings
+}
+
+/// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
+/// on the time, the engine's status and the number of rows.
+fn simulate(
+    story: &Scenario,
+    mode: OperatingMode,
+    playbooks: &[Playbook],
+) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
+    let settings = story_settings(story, mode, playbooks);
+    let hub_settings = HubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..HubSettings::default() };
+    let clock_at = |mono: MonotonicTime| ClockReading { mono, wall: START_TIME.after(mono.since(MonotonicTime(0))) };
+    let first_fault = MonotonicTime(0) + QUIET_PERIOD;
+    let mut next_second = MonotonicTime(10_000);
+    let mut world = SimulatedWorld::new(&settings, story.build_model(1), 1);
+    let mut driver =
+        EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingPorts::default());
+    let mut cues = story.events.iter().peekable();
+    let mut wake = None;
+    let mut served_for = 0;
+    let mut rows = Vec::<NewRecord>::new();
+    let mut seconds = Vec::new();
+    let mut now = clock_at(next_second);
+    loop {
+        now = clock_at(
+            [world.next_event_at(), wake].into_iter().flatten().fold(next_second, MonotonicTime::min).max(now.mono),
+        );
+        while let Some(cue) = cues.next_if(|cue| first_fault + cue.at <= now.mono) {
+            for fault in &cue.faults {
+                if cue.injects {
+                    world.model.inject(fault)
+                } else {
+                    world.model.clear_fault(fault)
+                };
+            }
+        }
+        let mut events = world.advance(now.mono, true);
+        let health = ObserverHealth { timer_lag: Duration::ZERO, pause_file: None };
+        if now.mono == next_second {
+            events.push(EngineEvent::ObserverHealth(health));
+        }
+        wake = driver.run_turn(events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
+        let CapturingPorts { batches, probes, steps, states } = &mut driver.ports;
+        for batch in batches.drain(..) {
+            rows.extend(records::to_write_batch(&batch, None).records);
+            let stored_event = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
+            world.emit(Duration::from_millis(2), stored_event);
+        }
+        rows.extend(states.take_due_records(&hub_settings, now));
+        probes.drain(..).for_each(|(target, kind)| world.request_probe(&target, kind));
+        steps.drain(..).for_each(|step| drop(world.start_step(&step)));
+        if now.mono < next_second {
+            continue;
+        }
+        next_second = next_second + SECOND;
+        if now.mono < first_fault {
+            continue;
+        }
+        let Some(status) = driver.status(&CLUSTER.to_owned()) else { continue };
+        seconds.push((now, status.clone(), rows.len()));
+        let after = now.mono.since(first_fault + story.duration()).as_secs();
+        served_for = if after > 0 && world.model.accepts_writes() { served_for + 1 } else { 0 };
+        if served_for > 30 && status.run.is_none() && (!status.has_failure() || after >= 360) || after >= 1_200 {
+            break;
+        }
+    }
+    let to_row = |(seq, record): (i64, NewRecord)| {
+        let (kind, json) = record.body.to_columns().unwrap();
+        RecordRow::from_columns(seq, record.at_ms, &record.cluster, &kind, json)
+    };
+    ((1..).zip(rows).map(to_row).collect(), seconds)
+}
+
+/// Collapses whitespace.
+fn collapse_whitespace(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Returns the visible text of an HTML page.
+fn html_text(page: &str) -> String {
+    let text = page.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text));
+    String::from_iter(text).replace("&#39;", "'").replace("&quot;", "\"")
+}
+
+/// Asserts that the terminal, the dashboard and the journal give the same headline and cells.
+fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson, context: &str) {
+    let render = |state| collapse_whitespace(&status_screen::render_status(state, &[], "defib", usize::MAX).join("\n"));
+    let with_daemon = render(live);
+    let without_daemon = render(from_journal);
+    let page = collapse_whitespace(&html_text(&defib_presentation::web::page_of_state(&test_cluster(), live)));
+    let level = live.headline.state;
+    let (shown_level, title, sentence) = live.headline.summary();
+    let first = collapse_whitespace(&format!("{} {title} {sentence}", shown_level.symbol()));
+    assert!(
+        page.contains(&first) && with_daemon.contains(&collapse_whitespace(sentence)),
+        "{context}: {first}\n{page}\n{with_daemon}"
+    );
+    // Two lines of the screen are about the daemon.
+    let screen = status_screen::render_status(live, &[], "defib", 22);
+    assert!(defib_presentation::report::terminal_rows(&screen) <= 22, "{context}:\n{}", screen.join("\n"));
+    let essentials = live.headline.affected.iter().chain(&live.headline.next_steps);
+    // Join continued lines as a shell does.
+    let shown = collapse_whitespace(&screen.join("\n").replace("\\\n", ""));
+    assert!(essentials.into_iter().all(|text| shown.contains(&collapse_whitespace(text))), "{context}: {screen:#?}");
+    assert_eq!(live.headline.affected.is_some(), level != HealthLevel::Healthy, "{context}");
+    // Ignore numbers in the reasons: they date from the time of the journal row.
+    let playbooks = |screen: &str| {
+        let lines = screen.split_once("PLAYBOOKS").map_or("", |(_, lines)| lines);
+        let words = lines.split([' ', '(']).filter(|word| !word.starts_with(|first: char| first.is_ascii_digit()));
+        words.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(playbooks(&with_daemon), playbooks(&without_daemon), "{context}");
+    assert_eq!((live.layers(), live.effects()), (from_journal.layers(), from_journal.effects()), "{context}");
+    for layer in live.layers() {
+        let cells: Vec<String> = live.nodes.iter().map(|node| live.cell(layer, node).to_string()).collect();
+        assert!(page.contains(&format!("{}{}", layer.name(), cells.concat())), "{context}: {cells:?}\n{page}");
+        let row = format!("{} {}", layer.name(), cells.join(" "));
+        let shown = with_daemon.contains(&row) && without_daemon.contains(&row);
+        assert!(
+            shown || matches!(level, HealthLevel::Healthy | HealthLevel::Risk),
+            "{context}: {row}\n{with_daemon}\n{without_daemon}"
+        );
+    }
+}
+
+/// While an incident is at its worst, `report` must name the same root cause as `status`. Later it must name one that
+/// `status` named before.
+fn assert_report_agrees(
+    rows: &[RecordRow],
+    status: &ClusterStatus,
+    (mode, now): (OperatingMode, ClockReading),
+    context: &str,
+) {
+    let Some(incident) = status.worst_incident() else { return };
+    let watched = test_cluster();
+    let harmless = BTreeSet::new();
+    let source = postmortem::PostmortemInput {
+        context: watched.text_context(mode),
+        incident: &incident.id,
+        rows,
+        damaged: &[],
+        until_ms: now.wall.0 + 1,
+        daemon_running: true,
+        simulated: true,
+        has_network_checks: true,
+        harmless_playbooks: &harmless,
+    };
+    // The journal gets an incident after five seconds.
+    let Some(report) = postmortem::build_postmortem(source) else { return };
+    let level = HealthLevel::from_status(status);
+    let root = status.root_cause().map(FindingKeyJson::from);
+    assert!(report.worst_level >= level || report.ended_ms.is_some(), "{context}: {level} is not in {report:#?}");
+    let has_report_root = |row: &RecordRow| {
+        let RecordBody::State(state) = &row.body else { return false };
+        state.root.as_ref().map(FindingKeyJson::from) == report.root
+    };
+    let past_its_worst = level < report.worst_level && rows.iter().any(has_report_root);
+    assert!(report.root == root || past_its_worst, "{context}: status has {root:?}, report {:?}", report.root);
+}
+
+fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
+    let (rows, seconds) = simulate(story, mode, playbooks);
+    let watched = test_cluster();
+    let cluster_info = watched.text_context(mode);
+    let mut history = JournalHistory::default();
+    let mut thread = NotificationThread::default();
+    let mut consumed = 0;
+    let mut live = api::build_cluster_state(StateContext::default(), None);
+    let mut written = None;
+    let mut reported = None;
+    for (now, mut status, row_count) in seconds {
+        let context = format!("{} in mode {mode} at {:?}", story.name, now.mono.since(MonotonicTime(0) + QUIET_PERIOD));
+        let at = i64::try_from(now.mono.0).unwrap();
+        for row in &rows[std::mem::replace(&mut consumed, row_count)..row_count] {
+            thread.apply_record(&row.body, history.apply_row(row), at, at);
+        }
+        let cluster = history.cluster(CLUSTER);
+        let (row, shown) = cluster.last_state.clone().unwrap();
+        // Rendering is slow, so compare screens and reports only when the state changes.
+        if written.replace(row.seq) != Some(row.seq) {
+            live = api::build_cluster_state(StateContext::without_daemon(cluster_info, now), Some(&status));
+            assert_screens_agree(&live, &cluster.state_at(cluster_info, true, now.wall.0), &context);
+        }
+        let cause = (shown.state.clone(), shown.incident.clone(), shown.root.clone(), cluster.incident_rows.len());
+        if reported.replace(cause.clone()) != Some(cause) {
+            assert_report_agrees(&rows[..row_count], &status, (mode, now), &context);
+        }
+        status.decisions = Vec::new();
+        status.run = None;
+        let headline = api::build_headline(cluster_info, Some(&status));
+        let root = status.root_cause().map(FindingKeyJson::from);
+        assert_eq!(
+            (headline.state.name(), &root),
+            (&*shown.state, &shown.root.as_ref().map(FindingKeyJson::from)),
+            "{context}"
+        );
+        // The reason for an unknown state contains changing numbers.
+        assert!(
+            headline.sentence == shown.summary || headline.state == HealthLevel::Unknown,
+            "{context}: {headline:#?} {shown:#?}"
+        );
+        assert_eq!(
+            (headline.other_problems, headline.affected, headline.confidence),
+            (shown.other_causes, shown.affected, shown.confidence),
+            "{context}"
+        );
+        if let Some(message) = thread.poll_notice(&live, now, &[]) {
+            assert_eq!(
+                (&*message.state, message.root.as_ref().map(FindingKeyJson::from)),
+                (headline.state.name(), root),
+                "{context}"
+            );
+            assert!(message.text.contains(&live.headline.sentence), "{context}: {}", message.text);
+        }
+    }
+}
+
+#[test]
+fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
+    let playbooks = playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).unwrap();
+    let observed = scenario::find("incident-a").map(|story| (story, OperatingMode::Observe));
+    let plays: Vec<_> = scenario::all().into_iter().map(|story| (story, OperatingMode::Act)).chain(observed).collect();
+    assert!(plays.len() > 40);
+    // Each failure prints its message, and the other stories are still played.
+    let fails = |(story, mode): &&(Scenario, OperatingMode)| {
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(story, *mode, &playbooks)))
+            .is_err()
+    };
+    assert_eq!(plays.iter().filter(fails).map(|(story, _)| &story.name).collect::<Vec<_>>(), [""; 0]);
+}

@@ -1,0 +1,155 @@
+//! A node's name in `defib.yaml` need not be the host name of its machine.
+//!
+//! The journal stores the host name that a machine first reports. The engine knows only node names, so that host name
+//! is replaced by the node name before an observation reaches the engine. Any other host name is left unchanged, and
+//! the `identity` guard blocks.
+
+use defib_config::Config;
+use defib_engine::event::EngineEvent;
+use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOutcome, ProbeTarget};
+use defib_journal::successors::KnownMachine;
+use defib_journal::{JournalReader, successors};
+
+use super::{ConstraintStore, cluster_machines};
+
+impl ConstraintStore {
+    /// Replaces the host name in an identity observation with the node name.
+    pub(in crate::daemon) fn resolve_host_name(&mut self, event: &mut EngineEvent) {
+        let EngineEvent::Observed(observation) = event else { return };
+        let Some(index) = apply_node_name(&mut self.machines, observation) else { return };
+        self.dirty = true;
+        if let Some(KnownMachine { cluster, node, host_name: Some(host_name), .. }) = self.machines.get(index)
+            && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() }).matches_node(node)
+        {
+            tracing::warn!("{cluster}: {node} has the host name {host_name:?}; defib acts on no other machine there");
+        }
+    }
+
+    /// Returns the host name that a node's machine first reported.
+    pub(in crate::daemon) fn host_name(&self, cluster: &str, node: &str) -> Option<&str> {
+        let is_target = |machine: &&KnownMachine| machine.watched && machine.cluster == cluster && machine.node == node;
+        self.machines.iter().find(is_target)?.host_name.as_deref()
+    }
+}
+
+/// Maps host names in observations to node names as a daemon would, using the journal read-only. If the journal cannot
+/// be read, every host name counts as the first one reported.
+pub fn map_host_names(config: &Config, observations: &[Observation]) -> Vec<Observation> {
+    let known = JournalReader::open(&config.journal_dir).and_then(|reader| reader.machines()).unwrap_or_default();
+    let watched: Vec<KnownMachine> = config.clusters.iter().flat_map(cluster_machines).collect();
+    let (_, mut known) = successors::find_successors(&known, &watched, 0);
+    let mut observations = observations.to_vec();
+    for observation in &mut observations {
+        apply_node_name(&mut known, observation);
+    }
+    observations
+}
+
+/// Replaces the reported host name with the node name. Returns the node's index if its host name is new.
+fn apply_node_name(known: &mut [KnownMachine], observation: &mut Observation) -> Option<usize> {
+    let Observation {
+        target: ProbeTarget::Node(cluster, node),
+        outcome: ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity)),
+        ..
+    } = observation
+    else {
+        return None;
+    };
+    let in_cluster = |entry: &KnownMachine| entry.watched && entry.cluster == *cluster;
+    let is_new_name = match_identity(known.iter_mut().filter(|entry| in_cluster(entry)).collect(), node, identity);
+    if !is_new_name {
+        return None;
+    }
+    known.iter().position(|entry| in_cluster(entry) && entry.node == *node)
+}
+
+/// Matches the identity reported at `node`'s address against `nodes`. Returns true if that node's host name is new.
+fn match_identity(mut nodes: Vec<&mut KnownMachine>, node: &str, identity: &mut MachineIdentity) -> bool {
+    if identity.host_name.is_empty() || !identity.has_matching_certificate() {
+        return false;
+    }
+    let has_reported = |entry: &KnownMachine| entry.host_name.as_ref().is_some_and(|name| identity.matches_node(name));
+    // The configuration comes first: an operator accepts another machine by giving the node its host name.
+    let by_config = nodes.iter().position(|entry| identity.matches_node(&entry.node));
+    let known = by_config.or_else(|| nodes.iter().position(|entry| has_reported(entry)));
+    let unnamed = || nodes.iter().position(|entry| entry.node == node && entry.host_name.is_none());
+    let Some(machine) = known.or_else(unnamed).and_then(|index| nodes.get_mut(index)) else { return false };
+    let is_new_name = machine.node == node && !has_reported(machine);
+    if is_new_name {
+        machine.host_name = Some(identity.host_name.clone());
+    }
+    if by_config.is_none() {
+        identity.host_name.clone_from(&machine.node);
+        identity.certificate_name.clear();
+    }
+    is_new_name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_shot_check_uses_host_names_from_the_journal() {
+        use defib_engine::observation::{ProbeKind, ProbePath};
+        use defib_engine::time::{MonotonicTime, UnixMs};
+        use defib_journal::{Journal, WriteBatch};
+
+        let dir = tempfile::tempdir().unwrap();
+        let text = "clusters: [{ name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }]";
+        let config = defib_config::ParsedConfig::new(&dir.path().join("defib.yaml"), text).finish().unwrap();
+        let observe = |host_name: &str| {
+            let identity = MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
+            let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
+            let kind = ProbeKind::TalosIdentity;
+            let outcome = ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity));
+            [Observation {
+                target,
+                path: ProbePath::Talos,
+                kind,
+                sent_at: MonotonicTime(0),
+                finished_at: MonotonicTime(0),
+                outcome,
+            }]
+        };
+        assert_eq!(map_host_names(&config, &observe("talos-000")), observe("cp1"), "a daemon would accept it");
+        assert!(!config.journal_dir.exists());
+
+        let with_host_name = |machine| KnownMachine { host_name: Some("talos-7f1".to_owned()), ..machine };
+        let watched = Some((0, cluster_machines(&config.clusters[0]).map(with_host_name).collect()));
+        let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
+        journal.append(WriteBatch { watched, ..WriteBatch::default() }, drop);
+        drop(journal);
+        assert_eq!(map_host_names(&config, &observe("talos-7f1")), observe("cp1"));
+        assert_eq!(map_host_names(&config, &observe("talos-000")), observe("talos-000"));
+    }
+
+    #[test]
+    fn first_host_name_is_pinned() {
+        let mut nodes = ["cp1", "cp2"].map(|node| KnownMachine { node: node.to_owned(), ..KnownMachine::default() });
+        for (node_name, host_name, certificate, expected_name, expect_learned) in [
+            ("cp1", "cp2", "", "cp2", false),
+            ("cp1", "talos-7f1", "talos-000", "talos-7f1", false),
+            ("cp1", "talos-7f1", "talos-7f1", "cp1", true),
+            ("cp1", "talos-7f1", "talos-7f1", "cp1", false),
+            ("cp1", "talos-000", "talos-000", "talos-000", false),
+            ("cp2", "talos-7f1", "talos-7f1", "cp1", false),
+            ("cp2", "cp2", "cp2", "cp2", true),
+            ("cp2", "talos-000", "talos-000", "talos-000", false),
+            ("cp1", "cp1", "cp1", "cp1", true),
+            ("cp1", "talos-7f1", "talos-7f1", "talos-7f1", false),
+        ] {
+            let host_name = host_name.to_owned();
+            let certificate_name = certificate.to_owned();
+            let reported = MachineIdentity { host_name, certificate_name, ..MachineIdentity::default() };
+            let mut identity = reported.clone();
+            let learned = match_identity(nodes.iter_mut().collect(), node_name, &mut identity);
+            assert_eq!(
+                (identity.host_name.as_str(), learned),
+                (expected_name, expect_learned),
+                "{reported:?} at {node_name}"
+            );
+            assert_eq!(identity.has_matching_certificate(), reported.has_matching_certificate());
+        }
+    }
+}

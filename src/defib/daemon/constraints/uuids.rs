@@ -1,0 +1,184 @@
+//! Transfers pauses, limits and stops to a machine with a known UUID before the engine sees its observation.
+//!
+//! defib acts on a node only after Talos or the hypervisor has identified the machine, so no action can precede the
+//! transfer.
+
+use std::collections::BTreeSet;
+
+use defib_engine::event::EngineEvent;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeOutcome, ProbeTarget, UnknownCause};
+use defib_engine::time::ClockReading;
+use defib_journal::successors;
+use defib_journal::successors::KnownMachine;
+
+use crate::daemon::ClusterBackend;
+use crate::daemon::ports::DaemonPorts;
+use crate::driver::EngineDriver;
+
+impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
+    /// Processes an observation that identifies a node's machine. `settings` returns the current settings.
+    pub(in crate::daemon) fn identify_machine(
+        &mut self,
+        event: &mut EngineEvent,
+        settings: impl FnOnce() -> FleetSettings,
+        now: ClockReading,
+    ) {
+        self.ports.constraints.resolve_host_name(event);
+        let EngineEvent::Observed(Observation { target: ProbeTarget::Node(cluster, node), outcome, .. }) = event else {
+            return;
+        };
+        let Some(uuid) = machine_uuid(outcome, node) else { return };
+        let is_busy = self.status(cluster).is_some_and(|status| status.run.is_some());
+        let constraints = &mut self.ports.constraints;
+        let is_new_uuid = |machine: &KnownMachine| {
+            machine.watched && machine.cluster == *cluster && machine.node == *node && machine.is_new_uuid(&uuid)
+        };
+        let Some(index) = constraints.machines.iter().position(is_new_uuid) else { return };
+        // The engine cannot switch limits during a run. Withholding the observation keeps defib from acting on the
+        // node.
+        if is_busy && constraints.machines.iter().any(|machine| machine.uuids.contains(&uuid)) {
+            let reason = format!("{node} had another name, and gets its limits when the current run has ended");
+            *outcome = ProbeOutcome::Unknown(UnknownCause::LocalError(reason));
+            return;
+        }
+        let last_run = constraints.last_run();
+        let successors = successors::match_by_uuid(&mut constraints.machines, index, &uuid, last_run);
+        if successors.is_empty() {
+            constraints.dirty = true;
+            return;
+        }
+        let batch = constraints.transfer_constraints(&successors, now);
+        self.ports.append(batch);
+        // A cluster that is still watched only passed constraints on and received none.
+        let is_changed = |id: &&ClusterId| *id == cluster || self.status(id).is_none();
+        let changed = successors.clusters().filter(is_changed).cloned().collect();
+        self.apply_settings(&settings(), (&BTreeSet::new(), &changed), now);
+    }
+}
+
+/// The UUID of the node's own machine. Another machine that answers at its address does not count.
+fn machine_uuid(outcome: &ProbeOutcome, node: &str) -> Option<String> {
+    match outcome {
+        ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity))
+            if identity.matches_node(node) && identity.has_matching_certificate() =>
+        {
+            identity.uuid.clone()
+        }
+        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => vm.uuid.clone(),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use defib_config::{Config, ParsedConfig};
+    use defib_engine::command::{OperatorAction, OperatorCommand};
+    use defib_engine::event::StepPermit;
+    use defib_engine::observation::{MachineIdentity, ProbeKind, ProbePath, VirtualMachine};
+    use defib_engine::route::ApiRoute;
+    use defib_presentation::hub::StatusHub;
+    use defib_system::clock::Clock;
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::compose;
+    use crate::daemon::hub_settings::hub_settings;
+    use crate::daemon::startup::DaemonStartup;
+
+    const UUID: &str = "00000000-0000-4000-8000-000000000101";
+
+    struct NoopBackend;
+
+    impl ClusterBackend for NoopBackend {
+        fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
+        fn start_step(&mut self, _: StepPermit, _: Option<&str>) {}
+        fn set_route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    }
+
+    /// A daemon without probes, with one fixed cluster and optionally another.
+    struct TestDaemon {
+        driver: EngineDriver<DaemonPorts<NoopBackend>>,
+        config: Config,
+        clock: Clock,
+    }
+
+    impl TestDaemon {
+        fn start(dir: &std::path::Path, extra_cluster: &str) -> TestDaemon {
+            let text =
+                format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{extra_cluster}");
+            let config = ParsedConfig::new(&dir.join("defib.yaml"), &text).finish().unwrap();
+            let clock = Clock::start();
+            let DaemonStartup { journal, mut constraints, machines_batch, .. } =
+                DaemonStartup::open(&config, clock).unwrap();
+            let settings = compose::engine_settings(&config, Vec::new());
+            let saved = constraints.state_at(clock.now()).clone();
+            let hub = Arc::new(StatusHub::new(clock, hub_settings(&config, &settings, None)).0);
+            let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
+            let ports =
+                DaemonPorts::new(journal, NoopBackend, (hub, std::sync::mpsc::sync_channel(0).0), None, constraints);
+            ports.append(machines_batch);
+            TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), ports), config, clock }
+        }
+
+        fn observe(&mut self, (cluster, node): (&str, &str), kind: ProbeKind, facts: ProbeData) {
+            let target = ProbeTarget::Node(cluster.to_owned(), node.to_owned());
+            let now = self.clock.now();
+            let outcome = ProbeOutcome::Healthy(facts);
+            let mut event = EngineEvent::Observed(Observation {
+                target,
+                path: ProbePath::Talos,
+                kind,
+                sent_at: now.mono,
+                finished_at: now.mono,
+                outcome,
+            });
+            self.driver.identify_machine(&mut event, || compose::engine_settings(&self.config, Vec::new()), now);
+            self.driver.run_turn([event], now);
+            let watched = self.driver.ports.constraints.take_dirty();
+            self.driver.ports.append(defib_journal::WriteBatch { watched, ..Default::default() });
+        }
+
+        fn is_paused(&mut self, cluster: &str) -> bool {
+            self.driver.run_turn([], self.clock.now());
+            !self.driver.status(&cluster.to_owned()).unwrap().pauses.is_empty()
+        }
+    }
+
+    fn talos_identity(host_name: &str) -> ProbeData {
+        let host_name = host_name.to_owned();
+        let uuid = Some(UUID.to_owned());
+        ProbeData::TalosIdentity(MachineIdentity { host_name, uuid, ..MachineIdentity::default() })
+    }
+
+    #[test]
+    fn pause_follows_uuid_across_new_name_and_address() {
+        let vm =
+            ProbeData::HypervisorVm(Box::new(VirtualMachine { uuid: Some(UUID.to_owned()), ..Default::default() }));
+        for (kind, facts) in [(ProbeKind::TalosIdentity, talos_identity("n")), (ProbeKind::HypervisorVm, vm)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut first = TestDaemon::start(dir.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
+            first.observe(("a", "x"), ProbeKind::TalosIdentity, talos_identity("x"));
+            let for_ = std::time::Duration::from_secs(3_600);
+            let request = OperatorAction::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), for_ };
+            first.driver.run_turn(
+                [EngineEvent::CommandReceived(OperatorCommand { id: 1, by: "ada".to_owned(), kind: request })],
+                first.clock.now(),
+            );
+            drop(first);
+            drop(TestDaemon::start(dir.path(), ""));
+
+            let nodes = "[{ name: n, address: 192.0.2.3 }, { name: m, address: 192.0.2.4 }]";
+            let renamed_cluster = format!("  - {{ name: b, nodes: {nodes} }}");
+            let mut later = TestDaemon::start(dir.path(), &renamed_cluster);
+            later.observe(("b", "m"), ProbeKind::TalosIdentity, talos_identity("n"));
+            assert!(!later.is_paused("b"), "it answered at the address of another node");
+            later.observe(("b", "n"), kind, facts);
+            assert!(later.is_paused("b") && !later.is_paused("z"));
+            drop(later);
+            assert!(TestDaemon::start(dir.path(), &renamed_cluster).is_paused("b"), "the journal has it, too");
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! The backend for real clusters: probes, actions and client routes.
+//!
+//! Each cluster has its own probes and connections. A reload replaces only those that it changes. An action in progress
+//! keeps the old connections.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use defib_clusters::api_fallback::ApiFallbacks;
+use defib_clusters::clients::FleetClients;
+use defib_clusters::execute::{EVIDENCE_DIR, PendingTalosCalls, StepExecutor};
+use defib_clusters::hypervisor::HypervisorDriver;
+use defib_clusters::observe;
+use defib_clusters::observe::ClusterObserver;
+use defib_config::{ClusterConfig, Config};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::route::ApiRoute;
+use defib_presentation::hub::StatusHub;
+use defib_system::awake_time;
+use defib_system::clock::Clock;
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+
+use super::thread::RuntimeThread;
+use super::{ClusterBackend, DaemonError, backup, self_monitor};
+
+/// Probe requests queued per observer.
+const PROBE_QUEUE_CAPACITY: usize = 256;
+
+pub(super) struct RealBackend {
+    probes: ProbeSupervisor,
+    executor: StepExecutor,
+    pub(super) api_fallbacks: ApiFallbacks,
+    /// The thread for everything that talks to clusters. Steps run there too, on the same connections.
+    cluster_thread: RuntimeThread,
+}
+
+/// Owns all probe tasks. They must be started on the cluster thread.
+struct ProbeSupervisor {
+    clusters: BTreeMap<ClusterId, (ClusterConfig, ProbeTasks)>,
+    network_checks: Option<(Vec<SocketAddr>, ProbeTasks)>,
+    /// The drivers of the hypervisors, by name. All clusters on a hypervisor share them.
+    hypervisors: BTreeMap<String, Arc<dyn HypervisorDriver>>,
+    events: mpsc::Sender<EngineEvent>,
+    clock: Clock,
+    /// The hub, which shows when a cluster is quiet, and the lock that serializes snapshots. `None` disables snapshots.
+    snapshots: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
+}
+
+/// The probes of one cluster, or those of the network check addresses. They end when this is dropped.
+struct ProbeTasks {
+    clients: Arc<FleetClients>,
+    probe_requests: mpsc::Sender<(ProbeTarget, ProbeKind)>,
+    _tasks: JoinSet<()>,
+}
+
+impl RealBackend {
+    /// Starts the probes, and sends their results to the loop through `events`.
+    pub(super) fn start(
+        config: &Config,
+        api_fallbacks: ApiFallbacks,
+        events: mpsc::Sender<EngineEvent>,
+        clock: Clock,
+        snapshots: Option<Arc<StatusHub>>,
+    ) -> Result<RealBackend, DaemonError> {
+        let cluster_thread = RuntimeThread::start("clusters", async { match awake_time::run_heartbeat().await {} })
+            .map_err(DaemonError::ProbeThread)?;
+        let evidence = config.journal_dir.join(EVIDENCE_DIR);
+        let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence, events.clone());
+        {
+            let _guard = cluster_thread.enter();
+            // Timer lag is measured on the thread that waits for the clusters' responses.
+            tokio::spawn(self_monitor::report_observer_health(config.journal_dir.clone(), clock, events.clone()));
+        }
+        let snapshots = snapshots.map(|hub| (hub, Arc::default()));
+        let probes = ProbeSupervisor {
+            clusters: BTreeMap::new(),
+            network_checks: None,
+            hypervisors: BTreeMap::new(),
+            events,
+            clock,
+            snapshots,
+        };
+        let mut backend = RealBackend { probes, executor, api_fallbacks, cluster_thread };
+        backend.reconfigure(config);
+        Ok(backend)
+    }
+
+    /// Returns the actions whose responses must be awaited before exiting.
+    pub(super) fn in_flight(&self) -> &PendingTalosCalls {
+        self.executor.pending_calls()
+    }
+
+    /// Applies a new configuration. Unchanged probes keep running.
+    pub(super) fn reconfigure(&mut self, config: &Config) {
+        let _guard = self.cluster_thread.enter();
+        self.probes.stop_changed(config);
+        self.probes.start_missing(config);
+    }
+}
+
+impl ProbeSupervisor {
+    fn stop_changed(&mut self, config: &Config) {
+        let is_unchanged =
+            |old: &ClusterConfig| config.clusters.iter().any(|new| new.name == old.name && new.has_same_probes(old));
+        for (name, _) in self.clusters.extract_if(.., |_, (old, _)| !is_unchanged(old)) {
+            for driver in self.hypervisors.values() {
+                driver.forget_cluster(&name);
+            }
+        }
+        self.network_checks.take_if(|(addresses, _)| *addresses != config.network_checks);
+        // A cluster's configuration includes its hypervisor, so a changed hypervisor has no cluster left.
+        let in_use = || self.clusters.values().filter_map(|(cluster, _)| cluster.hypervisor.as_ref());
+        self.hypervisors.retain(|name, _| in_use().any(|hypervisor| hypervisor.name == *name));
+    }
+
+    fn start_missing(&mut self, config: &Config) {
+        let mut probe_offset = 0;
+        if self.network_checks.is_none() {
+            let tasks = self.spawn_probes(&[], &config.network_checks, &mut probe_offset);
+            self.network_checks = Some((config.network_checks.clone(), tasks));
+        }
+        for cluster in &config.clusters {
+            if !self.clusters.contains_key(&cluster.name) {
+                let tasks = self.spawn_probes(std::slice::from_ref(cluster), &[], &mut probe_offset);
+                self.clusters.insert(cluster.name.clone(), (cluster.clone(), tasks));
+            }
+        }
+    }
+
+    /// `probe_offset` counts the probes already started in this batch.
+    fn spawn_probes(
+        &mut self,
+        clusters: &[ClusterConfig],
+        network_checks: &[SocketAddr],
+        probe_offset: &mut usize,
+    ) -> ProbeTasks {
+        let (probe_requests, request_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
+        let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
+        let observer = Arc::new(ClusterObserver::with_clients(Arc::clone(&clients), network_checks, self.clock));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(observe::scheduler::run_shared(
+            Arc::clone(&observer),
+            request_rx,
+            self.events.clone(),
+            *probe_offset,
+        ));
+        *probe_offset += observer.probe_requests().len();
+        if let Some(snapshots) = &self.snapshots {
+            backup::spawn_schedules(observer.snapshot_dirs(), &clients, snapshots, self.clock, &mut tasks);
+        }
+        ProbeTasks { clients, probe_requests, _tasks: tasks }
+    }
+
+    /// Returns a cluster's probe tasks, or the network check tasks for `None`.
+    fn tasks_for(&self, cluster: Option<&ClusterId>) -> Option<&ProbeTasks> {
+        match cluster {
+            Some(cluster) => self.clusters.get(cluster).map(|(_, tasks)| tasks),
+            None => self.network_checks.as_ref().map(|(_, tasks)| tasks),
+        }
+    }
+}
+
+impl ClusterBackend for RealBackend {
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
+        if let Some(tasks) = self.probes.tasks_for(target.cluster()) {
+            // If the queue is full, the probe runs at its usual interval, or before the next action.
+            let _ = tasks.probe_requests.try_send((target, kind));
+        }
+    }
+
+    fn start_step(&mut self, step: StepPermit, host_name: Option<&str>) {
+        let _guard = self.cluster_thread.enter();
+        // Without clients the step fails, and says so.
+        let Some(ProbeTasks { clients, .. }) = self.probes.tasks_for(Some(step.cluster())) else {
+            return self.executor.start(step);
+        };
+        if let Some(talos) = clients.talos(step.cluster(), step.node()) {
+            talos.set_recorded_hostname(host_name);
+        }
+        self.executor.with_clients(Arc::clone(clients)).start(step);
+    }
+
+    fn set_route(&mut self, cluster: &ClusterId, route: ApiRoute) {
+        self.api_fallbacks.set_route(cluster, route);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use defib_config::ParsedConfig;
+
+    use super::*;
+
+    #[test]
+    fn a_reload_restarts_only_the_probes_that_it_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let bind = |address: &str| TcpListener::bind((address, 0)).unwrap();
+        let servers = ["127.0.0.1", "127.0.0.2", "127.0.0.2", "127.0.0.3", "127.0.0.3"].map(bind);
+        let [a, b, other_b, canary, other_canary] =
+            servers.each_ref().map(|listener| listener.local_addr().unwrap().port());
+        let cluster = |name: &str, host: u8, port: u16| {
+            let nodes = format!("nodes: [{{ name: cp1, address: 127.0.0.{host} }}]");
+            format!("  - {{ name: {name}, arm: [], {nodes}, ports: {{ apiserver: {port}, etcd: {port} }} }}\n")
+        };
+        let cluster_a = cluster("a", 1, a);
+        let cluster_b = cluster("b", 2, b);
+        let first = format!("canaries: [\"127.0.0.3:{canary}\"]\nclusters:\n{cluster_a}{cluster_b}");
+        let config = |text: &str| ParsedConfig::new(&dir.path().join("defib.yaml"), text).finish().unwrap();
+        for (from, to, unchanged) in [
+            ("arm: []".to_owned(), "arm: [restart-kubelet]".to_owned(), [true, true, true]),
+            (cluster_b, cluster("b", 2, other_b), [true, true, false]),
+            (format!(":{canary}\""), format!(":{other_canary}\""), [false, true, true]),
+            ("name: a,".to_owned(), "name: z,".to_owned(), [true, false, true]),
+        ] {
+            let (events, _incoming) = mpsc::channel(1);
+            let mut backend =
+                RealBackend::start(&config(&first), ApiFallbacks::default(), events, Clock::start(), None).unwrap();
+            let owners = [None, Some("a".to_owned()), Some("b".to_owned())];
+            let sender = |backend: &RealBackend, index: usize| {
+                backend.probes.tasks_for(owners[index].as_ref()).map(|tasks| tasks.probe_requests.clone())
+            };
+            let before = [0, 1, 2].map(|index| sender(&backend, index).unwrap());
+            backend.reconfigure(&config(&first.replacen(&from, &to, 1)));
+            let same =
+                [0, 1, 2].map(|index| sender(&backend, index).is_some_and(|now| now.same_channel(&before[index])));
+            assert_eq!((same, backend.probes.clusters.len()), (unchanged, 2), "{to}");
+        }
+    }
+}

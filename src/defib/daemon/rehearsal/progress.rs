@@ -1,0 +1,229 @@
+//! Tracks a rehearsal's position in its story, its speed, its end and its result.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::finding::FindingKey;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::MonotonicTime;
+use defib_journal::NewRecord;
+use defib_simulator::observer::{ModelEvent, ModelObserver};
+use defib_simulator::scenario::{Scenario, ScenarioEvent};
+use defib_simulator::{ClusterModel, STEP};
+use tokio::time::Instant;
+
+use super::{QUIET_PERIOD, RehearsalConfig, RehearsalEnd, RehearsalResult};
+
+/// The API counts as recovered after being available for this long.
+const STEADY_PERIOD: Duration = Duration::from_secs(30);
+/// The time limit after the last cue. It is longer than the longest back-off and what follows it.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(1_200);
+/// If something is still broken when service is back, it recovers by itself within this time, or never: a kubelet waits
+/// for at most five minutes.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(360);
+/// The most records that are kept for the result.
+const MAX_RECORDS: usize = 20_000;
+/// A condition that is unknown for less than this is not reported.
+const MIN_UNCHECKED_TIME: Duration = Duration::from_secs(10);
+/// Shorter waits are skipped, because timers are not exact enough for them.
+const MIN_SLEEP: Duration = Duration::from_millis(2);
+
+pub(super) struct RehearsalProgress {
+    story: Scenario,
+    speed: Option<f64>,
+    /// An operator is watching, and needs time to approve a run.
+    is_interactive: bool,
+    /// The run that waits for an approval.
+    proposed: Option<String>,
+    /// The conditions that are unknown, and since when.
+    unknown: BTreeMap<FindingKey, MonotonicTime>,
+    unchecked: Option<String>,
+    pub(super) first_cue_at: MonotonicTime,
+    cues_applied: usize,
+    /// A real instant and its virtual time, from the last speed change.
+    time_anchor: (Instant, MonotonicTime),
+    observer: ModelObserver,
+    pub(super) availability: Vec<(Duration, bool)>,
+    available_since: Option<MonotonicTime>,
+    /// How long the API must be available before the rehearsal ends.
+    steady_period: Duration,
+    records: Vec<NewRecord>,
+    pub(super) finished: bool,
+}
+
+impl RehearsalProgress {
+    pub(super) fn new(rehearsal: &RehearsalConfig) -> RehearsalProgress {
+        // Messages about the end are sent half a minute after the findings have closed.
+        let steady_period = if rehearsal.notify.is_empty() { STEADY_PERIOD } else { STEADY_PERIOD * 2 };
+        RehearsalProgress { steady_period, ..RehearsalProgress::with_speed(rehearsal.story.clone(), rehearsal.speed) }
+    }
+
+    pub(super) fn with_speed(story: Scenario, speed: Option<f64>) -> RehearsalProgress {
+        let first = MonotonicTime(0) + QUIET_PERIOD;
+        RehearsalProgress {
+            story,
+            speed,
+            is_interactive: speed.is_some(),
+            proposed: None,
+            unknown: BTreeMap::new(),
+            unchecked: None,
+            first_cue_at: first,
+            cues_applied: 0,
+            time_anchor: (Instant::now(), first),
+            observer: ModelObserver::default(),
+            availability: Vec::new(),
+            available_since: None,
+            steady_period: STEADY_PERIOD,
+            records: Vec::new(),
+            finished: false,
+        }
+    }
+
+    pub(super) fn next_cue(&self) -> Option<MonotonicTime> {
+        self.story.events.get(self.cues_applied).map(|cue| self.first_cue_at + cue.at)
+    }
+
+    /// Returns the current virtual seconds per real second: at most one while an approval is pending.
+    fn effective_speed(&self) -> Option<f64> {
+        if self.is_interactive && self.proposed.is_some() {
+            Some(self.speed.unwrap_or(1.0).min(1.0))
+        } else {
+            self.speed
+        }
+    }
+
+    /// Updates from the engine's status. Returns a run that was just proposed.
+    pub(super) fn observe_status(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
+        if self.unchecked.is_none() {
+            self.unknown.retain(|key, _| status.unknown.iter().any(|condition| condition.key == *key));
+            for condition in &status.unknown {
+                let since = *self.unknown.entry(condition.key.clone()).or_insert(now);
+                if since >= self.first_cue_at && now.since(since) >= MIN_UNCHECKED_TIME && self.unchecked.is_none() {
+                    let FindingKey { rule, subject, .. } = &condition.key;
+                    self.unchecked = Some(format!("defib could not check {rule} on {subject}: {}", condition.reason));
+                }
+            }
+        }
+        let proposed = status.proposal.as_ref().map(|proposal| &proposal.run);
+        if proposed == self.proposed.as_ref() {
+            return None;
+        }
+        self.proposed = proposed.cloned();
+        self.time_anchor = (Instant::now(), now.max(self.first_cue_at));
+        self.proposed.clone()
+    }
+
+    /// Returns the real instant for a virtual time. `None` means immediately.
+    fn real_instant(&self, tick: MonotonicTime) -> Option<Instant> {
+        if tick <= self.first_cue_at {
+            return None;
+        }
+        let speed = self.effective_speed()?;
+        let (real, from) = self.time_anchor;
+        Some(real + Duration::try_from_secs_f64(tick.since(from).as_secs_f64() / speed).unwrap_or_default())
+    }
+
+    /// Waits until this virtual time. Other tasks get their turn in any case.
+    pub(super) async fn wait_for(&self, tick: MonotonicTime) {
+        match self.real_instant(tick) {
+            Some(deadline) if deadline > Instant::now() + MIN_SLEEP => tokio::time::sleep_until(deadline).await,
+            _ => tokio::task::yield_now().await,
+        }
+    }
+
+    /// The virtual time for a request that arrives between `now` and `next`.
+    pub(super) fn arrival_time(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
+        let Some(speed) = self.effective_speed() else { return now };
+        let (real, from) = self.time_anchor;
+        let elapsed = Duration::try_from_secs_f64(real.elapsed().as_secs_f64() * speed).unwrap_or_default();
+        (from + elapsed).clamp(now, next)
+    }
+
+    /// Applies the cues that are due, and returns them.
+    pub(super) fn apply_due_cues(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ScenarioEvent> {
+        let mut applied = Vec::new();
+        while self.next_cue().is_some_and(|at| at <= now) {
+            if self.cues_applied == 0 {
+                self.time_anchor = (Instant::now(), self.first_cue_at);
+            }
+            let cue = &self.story.events[self.cues_applied];
+            for fault in &cue.faults {
+                if cue.injects {
+                    model.inject(fault);
+                } else {
+                    model.clear_fault(fault);
+                }
+            }
+            applied.push(cue.clone());
+            self.cues_applied += 1;
+        }
+        applied
+    }
+
+    pub(super) fn push_record(&mut self, record: NewRecord) {
+        if self.records.len() < MAX_RECORDS {
+            self.records.push(record);
+        }
+    }
+
+    /// Advances the model, and returns what an observer sees at each of its steps.
+    pub(super) fn advance_model(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
+        let mut changes = Vec::new();
+        while model.now() + STEP <= now {
+            model.advance(model.now() + STEP);
+            changes.append(&mut self.observe_model(model, model.now()));
+        }
+        changes
+    }
+
+    /// Returns the changes that an observer sees now. Empty before the story begins.
+    fn observe_model(&mut self, model: &ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
+        if self.cues_applied == 0 && now < self.first_cue_at - STEADY_PERIOD {
+            return Vec::new();
+        }
+        let available = model.accepts_writes();
+        if self.availability.last().is_none_or(|(_, was_available)| *was_available) != available {
+            self.availability.push((now.since(self.first_cue_at), available));
+        }
+        self.available_since = if available { Some(self.available_since.unwrap_or(now)) } else { None };
+        self.observer.poll(model)
+    }
+
+    /// Returns how the rehearsal ends, if it ends now. While something may still recover by itself, virtual time runs
+    /// at full speed.
+    pub(super) fn check_end(&mut self, now: MonotonicTime, run_active: bool, is_healthy: bool) -> Option<RehearsalEnd> {
+        let last_cue_at = self.first_cue_at + self.story.duration();
+        if self.finished || self.cues_applied < self.story.events.len() {
+            return None;
+        }
+        let steady = self.available_since.is_some_and(|since| now.since(since.max(last_cue_at)) >= self.steady_period);
+        if steady && !run_active && !is_healthy && now.since(last_cue_at) < SETTLE_TIMEOUT {
+            self.speed = None;
+            return None;
+        }
+        let end = if steady && !run_active {
+            RehearsalEnd::Recovered
+        } else if now.since(last_cue_at) >= RECOVERY_TIMEOUT {
+            RehearsalEnd::TimedOut
+        } else {
+            return None;
+        };
+        self.finished = true;
+        // If the rehearsal continues, it does so in real time.
+        self.speed = Some(1.0);
+        self.time_anchor = (Instant::now(), now);
+        Some(end)
+    }
+
+    pub(super) fn to_result(&self, end: RehearsalEnd, now: MonotonicTime) -> RehearsalResult {
+        RehearsalResult {
+            end,
+            duration: now.since(self.first_cue_at),
+            availability: self.availability.clone(),
+            records: self.records.clone(),
+            headline: None,
+            prevention: None,
+            unchecked: self.unchecked.clone(),
+        }
+    }
+}

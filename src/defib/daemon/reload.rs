@@ -1,0 +1,303 @@
+//! Reloads the configuration of a running daemon. It is read and validated off the main loop, then applied or rejected
+//! as a whole.
+//!
+//! The engine keeps its state (`FleetEngine::reconfigure`). The journal, the socket and the dashboard stay up, as do
+//! the probes and API fallback of unchanged clusters, and unchanged receivers. Does not apply settings that need a
+//! restart (`config::changes`).
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use defib_clusters::logs::LogDirectory;
+use defib_clusters::metrics_auth;
+use defib_config::changes::{check_reloadable, list_changes};
+use defib_config::{ClusterConfig, Config, ReceiverConfig, playbook};
+use defib_engine::command::CommandReply;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::ClusterId;
+use defib_engine::playbook::Playbook;
+use defib_engine::saved::SavedState;
+use defib_engine::time::ClockReading;
+use defib_formats::yaml::YamlErrors;
+use defib_journal::{Journal, RecordBody, body};
+use defib_presentation::hub::{ReloadRequest, StatusHub};
+use defib_presentation::{metrics, notify};
+use defib_system::clock::Clock;
+use defib_system::file;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::logs::move_log_dirs;
+use super::ports::DaemonPorts;
+use super::real_backend::RealBackend;
+use super::thread::RuntimeThread;
+use super::{DaemonError, hub_settings};
+use crate::driver::EngineDriver;
+use crate::{compose, file_checks};
+
+/// A configuration with its playbooks.
+#[derive(Clone)]
+pub(super) struct LoadedConfig {
+    pub(super) config: Config,
+    pub(super) playbooks: Vec<Playbook>,
+}
+
+/// The result of reading the configuration for a reload request: the configuration and its changes, or all errors.
+pub(super) struct ReloadAttempt {
+    result: Result<(LoadedConfig, Vec<String>), Vec<String>>,
+    requested_by: String,
+    reply_tx: oneshot::Sender<CommandReply>,
+}
+
+/// Reads the configuration for each request, on a blocking thread so that a hanging disk stalls nothing else.
+pub(super) async fn serve_reload_requests(
+    mut requests: mpsc::Receiver<ReloadRequest>,
+    current: watch::Receiver<Arc<LoadedConfig>>,
+    attempt_tx: mpsc::Sender<ReloadAttempt>,
+) {
+    while let Some(ReloadRequest { by: requested_by, reply_tx }) = requests.recv().await {
+        let old = Arc::clone(&current.borrow());
+        let result = tokio::task::spawn_blocking(move || read_and_validate(&old)).await;
+        let result = result.unwrap_or_else(|error| Err(vec![format!("it could not be read: {error}")]));
+        if attempt_tx.send(ReloadAttempt { result, requested_by, reply_tx }).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Reads and validates the file. Returns the configuration and its changes, or all errors.
+fn read_and_validate(old: &LoadedConfig) -> Result<(LoadedConfig, Vec<String>), Vec<String>> {
+    let file = &old.config.file;
+    // Without this check, systemd's copy would be read, and the next start would find no file.
+    if matches!(file.try_exists(), Ok(false)) {
+        return Err(vec![format!("{}: there is no such file. Put it back before you restart defib", file.display())]);
+    }
+    if file::uses_startup_copy(file) {
+        return Err(vec![format!(
+            "{}: defib's user may not read it, and has only the copy that systemd made at the start. Run `systemctl restart defib`",
+            file.display()
+        )]);
+    }
+    let to_messages = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let result =
+        compose::load_config(&old.config.file, |dir| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir));
+    let (config, playbooks) = result.map_err(to_messages)?;
+    check_reloadable(&old.config, &config).map_err(to_messages)?;
+    let new_problems = new_file_problems(&old.config, &config);
+    if !new_problems.is_empty() {
+        return Err(new_problems);
+    }
+    let mut changes = list_changes(&old.config, &config);
+    changes.extend(list_playbook_changes(&old.playbooks, &playbooks));
+    for warning in compose::config_warnings(&config, &playbooks) {
+        tracing::warn!("{warning}");
+    }
+    Ok((LoadedConfig { config, playbooks }, changes))
+}
+
+/// Returns the errors in the files of `new` that `old` does not have. A file that was already unusable is no reason to
+/// reject the reload: a restart would run without it too.
+fn new_file_problems(old: &Config, new: &Config) -> Vec<String> {
+    let existing = file_checks::check_config_files(old);
+    let mut problems = Vec::new();
+    for problem in file_checks::check_config_files(new) {
+        if !problem.is_warning && !existing.iter().any(|known| known.is_same_problem(&problem)) {
+            problems.push(problem.to_string());
+        }
+    }
+    problems
+}
+
+/// Describes each playbook that is new, removed or changed.
+fn list_playbook_changes(old: &[Playbook], new: &[Playbook]) -> Vec<String> {
+    let source_of = |playbooks: &[Playbook], name: &str| {
+        playbooks.iter().find(|playbook| playbook.name == name).map(|playbook| playbook.source.clone())
+    };
+    let names: BTreeSet<&str> = old.iter().chain(new).map(|playbook| playbook.name.as_str()).collect();
+    let mut changes = Vec::new();
+    for name in names {
+        match (source_of(old, name), source_of(new, name)) {
+            (before, after) if before == after => {}
+            (None, _) => changes.push(format!("playbook {name}: new")),
+            (_, None) => changes.push(format!("playbook {name}: removed")),
+            _ => changes.push(format!("playbook {name}: changed")),
+        }
+    }
+    changes
+}
+
+/// The current configuration, and the state at startup.
+pub(super) struct ConfigManager {
+    current: watch::Sender<Arc<LoadedConfig>>,
+    /// What an earlier process left, and the time of the start.
+    startup_state: (SavedState, ClockReading),
+    without_journal: Option<String>,
+    notifier: NotifierThread,
+}
+
+impl ConfigManager {
+    /// Installs the initial configuration and starts the notification thread.
+    pub(super) fn start(
+        loaded: LoadedConfig,
+        startup_state: (SavedState, ClockReading),
+        without_journal: Option<String>,
+        mut notifier: NotifierThread,
+    ) -> Result<ConfigManager, DaemonError> {
+        if loaded.config.full_metrics {
+            metrics::enable_full_metrics();
+        }
+        if notifier.is_daemon
+            && let Some(listen) = loaded.config.metrics_listen.clone()
+        {
+            tokio::spawn(metrics_auth::monitor_metrics_auth(listen));
+        }
+        notifier.start_if_needed(&loaded.config).map_err(DaemonError::NotifyThread)?;
+        notifier.receivers.send_replace(loaded.config.receivers.clone());
+        Ok(ConfigManager { current: watch::Sender::new(Arc::new(loaded)), startup_state, without_journal, notifier })
+    }
+
+    /// Subscribes to the current configuration and every reload.
+    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<LoadedConfig>> {
+        self.current.subscribe()
+    }
+
+    /// The engine's settings of the current configuration.
+    pub(super) fn settings(&self) -> FleetSettings {
+        let loaded = self.current.borrow();
+        compose::engine_settings(&loaded.config, loaded.playbooks.clone())
+    }
+
+    /// Applies or rejects a reload. Replies only after the decision is in the journal.
+    pub(super) fn finish_reload(
+        &mut self,
+        attempt: ReloadAttempt,
+        driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+        clock: Clock,
+    ) {
+        let ReloadAttempt { result, requested_by, reply_tx } = attempt;
+        let file = self.current.borrow().config.file.display().to_string();
+        let applied = match result {
+            Ok((_, changes)) if changes.is_empty() => Ok(changes),
+            Ok((loaded, changes)) => self.apply(loaded, driver, clock).map(|()| changes),
+            Err(errors) => Err(errors),
+        };
+        let loaded = Arc::clone(&self.current.borrow());
+        let to_record = |changes: Vec<String>, refused| {
+            let config = &loaded.config;
+            let watched = config.clusters.iter().map(|cluster| cluster.name.clone()).collect();
+            RecordBody::Reload(body::ReloadBody {
+                requested_by,
+                file: file.clone(),
+                changes,
+                refused,
+                mode: config.mode.to_string(),
+                watched,
+            })
+        };
+        match applied {
+            Ok(changes) if changes.is_empty() => {
+                let text = format!("nothing has changed in {file} since it was loaded");
+                drop(reply_tx.send(CommandReply::NothingToDo(text)));
+            }
+            Ok(changes) => {
+                let text = format!("{file} is loaded:\n  {}", changes.join("\n  "));
+                driver.ports.log_lifecycle_then(to_record(changes, false), clock, move |written| {
+                    let note = written.err().map(|reason| format!("\nThe journal has no record of this: {reason}"));
+                    drop(reply_tx.send(CommandReply::Done(text + &note.unwrap_or_default())));
+                });
+            }
+            Err(errors) => {
+                // The source excerpts with carets go only into the reply, not into the journal.
+                let lines = errors.iter().map(|error| error.lines().next().unwrap_or_default().to_owned());
+                let text = format!("nothing has changed\n{}", errors.join("\n"));
+                driver.ports.log_lifecycle_then(to_record(lines.collect(), true), clock, move |_| {
+                    drop(reply_tx.send(CommandReply::Refused(text)))
+                });
+            }
+        }
+    }
+
+    /// Applies a configuration, or returns why it cannot be applied now.
+    fn apply(
+        &mut self,
+        loaded: LoadedConfig,
+        driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+        clock: Clock,
+    ) -> Result<(), Vec<String>> {
+        let old = Arc::clone(&self.current.borrow());
+        let LoadedConfig { config, playbooks } = &loaded;
+        let old = &old.config;
+        let settings = compose::engine_settings(config, playbooks.clone());
+        let is_unmoved = |before: &&ClusterConfig| {
+            config.clusters.iter().any(|after| after.name == before.name && after.has_same_addresses(before))
+        };
+        let moved: BTreeSet<ClusterId> =
+            old.clusters.iter().filter(|before| !is_unmoved(before)).map(|before| before.name.clone()).collect();
+        // A cluster with an active run cannot change: defib must observe the result.
+        let mut busy = Vec::new();
+        for id in &moved {
+            let Some(status) = driver.status(id) else { continue };
+            let Some(active_run) = &status.run else { continue };
+            let run = &active_run.id;
+            let playbook = &active_run.playbook;
+            let node = &active_run.node;
+            busy.push(format!(
+                "run {run} ({playbook} on {node}) is under way, so the nodes and addresses of {id} cannot change now; reload when it has ended"
+            ));
+        }
+        if !busy.is_empty() {
+            return Err(busy);
+        }
+
+        // Everything that can fail comes first.
+        let thread_error = |error: std::io::Error| vec![format!("the system gives no thread: {error}")];
+        let fallbacks = driver
+            .ports
+            .backend
+            .api_fallbacks
+            .reconfigured(&config.clusters, &self.startup_state.0.routes)
+            .map_err(thread_error)?;
+        self.notifier.start_if_needed(config).map_err(thread_error)?;
+
+        let now = clock.now();
+        driver.ports.reconfigure(hub_settings(config, &settings, self.without_journal.clone()));
+        driver.ports.backend.api_fallbacks = fallbacks;
+        driver.ports.backend.reconfigure(config);
+        let successors = driver.reload(config, &settings, &moved, now);
+        // Otherwise the thread that receives logs moves them.
+        if config.logs.is_none() && successors.has_renames() {
+            let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
+            tokio::task::spawn_blocking(move || move_log_dirs(&log_dir, &successors));
+        }
+        self.notifier.receivers.send_replace(config.receivers.clone());
+        self.current.send_replace(Arc::new(loaded));
+        Ok(())
+    }
+}
+
+/// Owns the notification thread.
+pub(super) struct NotifierThread {
+    hub: Arc<StatusHub>,
+    journal: Weak<Journal>,
+    /// False in a short-lived process, which sends no notifications.
+    is_daemon: bool,
+    thread: Option<RuntimeThread>,
+    /// The thread watches this for changes.
+    receivers: watch::Sender<Vec<ReceiverConfig>>,
+}
+
+impl NotifierThread {
+    pub(super) fn new(hub: &Arc<StatusHub>, journal: Weak<Journal>, is_daemon: bool) -> NotifierThread {
+        NotifierThread { hub: Arc::clone(hub), journal, is_daemon, thread: None, receivers: watch::Sender::default() }
+    }
+
+    /// Starts the thread if this configuration is the first that needs it. The thread has no receivers yet.
+    fn start_if_needed(&mut self, config: &Config) -> std::io::Result<()> {
+        if self.is_daemon && self.thread.is_none() && !config.receivers.is_empty() {
+            let hub = Arc::clone(&self.hub);
+            let journal = self.journal.clone();
+            let task = notify::run(self.receivers.subscribe(), hub, journal, config.journal_dir.clone());
+            self.thread = Some(RuntimeThread::start("notify", task)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,447 @@
+//! Replays a recording through a fresh engine, with the recorded or changed settings, up to the first action that
+//! differs.
+//!
+//! The engine is pure: the same turns give the same records, so every difference comes from the changed settings. After
+//! the first differing action the recorded observations no longer apply, because the cluster would have reacted
+//! differently. The replay stops there and says so.
+//!
+//! Actions are compared from the time the incident opened. Some facts need history, such as rates over minutes and a
+//! pod's age. By then the engine knows them, as far as the recording goes back. The recording lacks other clusters'
+//! observations, which may have proved that defib's own network worked.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use defib_engine::blocker::Blocker;
+use defib_engine::check::GuardSet;
+use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand, RecoveryRequest};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
+use defib_engine::playbook::Playbook;
+use defib_engine::record::{JournalBatch, StepId};
+use defib_engine::route::ApiRoute;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::ClockReading;
+use defib_journal::recording::{
+    RecordedBatch, RecordedIntent, RecordedRow, RecordedTurn, Recording, RecordingHeader, RecordingLine,
+};
+use defib_journal::{RecordBody, records};
+
+use crate::driver::{EngineDriver, EnginePorts};
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct ReplayResult {
+    /// The number of turns that were played.
+    pub turns: usize,
+    /// The time of the last turn.
+    pub until: ClockReading,
+    /// Actions since the incident opened that are the same as in the recording, each with its time.
+    pub matching_actions: Vec<(ClockReading, RecordedIntent)>,
+    /// The first difference. The replay ended there.
+    pub action_diff: Option<DecisionDiff>,
+    /// The number of records that were compared: from the opening of the incident to the first difference.
+    pub matching_rows: usize,
+    /// The first record that differs.
+    pub row_diff: Option<RecordDiff>,
+    /// The guard that was skipped because the recording predates its probe.
+    pub skipped_guard: Option<&'static str>,
+}
+
+/// The recorded and the replayed decision at the time they diverge.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DecisionDiff {
+    pub at: ClockReading,
+    pub recorded: ReplayDecision,
+    pub replayed: ReplayDecision,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum ReplayDecision {
+    /// The action was taken after these checks passed: name and values.
+    Act(RecordedIntent, Vec<(String, String)>),
+    /// The action was blocked by these checks: name, reason and unblock condition.
+    Blocked(Vec<(String, String, String)>),
+    /// There is no playbook with this name.
+    NoSuchPlaybook(String),
+}
+
+/// Two records at the same time. `None`: there was no record.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RecordDiff {
+    pub at: ClockReading,
+    pub recorded: Option<RecordedRow>,
+    pub replayed: Option<RecordedRow>,
+}
+
+/// The settings of a recording, with these playbooks.
+pub fn recorded_settings(header: &RecordingHeader, playbooks: Vec<Playbook>) -> FleetSettings {
+    FleetSettings {
+        mode: header.mode,
+        clusters: BTreeMap::from([(header.cluster.clone(), header.settings.cluster.clone())]),
+        network_checks: header.network_checks.clone(),
+        playbooks,
+        disruption_limits: header.settings.disruptive,
+        one_shot: false,
+        guards: GuardSet::of_recording(&header.settings.cluster.enabled_probes),
+    }
+}
+
+/// Replays the recording with the `changed` settings. The recording does not say why an action was not taken, because a
+/// waiting playbook writes no record, so a second engine with the `recorded` settings determines that.
+pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed: &FleetSettings) -> ReplayResult {
+    let header = &recording.header;
+    let turns = group_by_turn(&recording.lines);
+    let mut player = ReplayEngine::new(header, changed);
+    let until = header.begins_at;
+    let skipped_guard = changed.guards.disabled_guard();
+    let mut result = ReplayResult {
+        turns: 0,
+        until,
+        matching_actions: Vec::new(),
+        action_diff: None,
+        matching_rows: 0,
+        row_diff: None,
+        skipped_guard,
+    };
+    for (turn, writes) in &turns {
+        player.run_turn(turn, writes);
+        let at = turn.now;
+        result.turns += 1;
+        result.until = at;
+        let in_incident = at.mono >= header.opened_at.mono;
+        let sides = (&mut player.recorded, &mut player.replayed);
+        compare_rows(&mut result, at, sides, in_incident);
+        let sides = (&mut player.recorded, &mut player.replayed);
+        let Some((recorded_action, replayed_action)) = compare_actions(&mut result, at, sides, in_incident) else {
+            continue;
+        };
+        let mut baseline = ReplayEngine::new(header, recorded);
+        if recorded_action.is_none() {
+            for (turn, writes) in turns.iter().take(result.turns) {
+                baseline.run_turn(turn, writes);
+            }
+        }
+        let recorded_decision = baseline.decision(
+            recorded_action.as_ref().map(|action| player.recorded.decision_for(action)),
+            replayed_action.as_ref(),
+            at,
+        );
+        let replayed_decision = player.decision(
+            replayed_action.as_ref().map(|action| player.replayed.decision_for(action)),
+            recorded_action.as_ref(),
+            at,
+        );
+        result.action_diff = Some(DecisionDiff { at, recorded: recorded_decision, replayed: replayed_decision });
+        break;
+    }
+    result
+}
+
+/// Groups the records by turn. Records before the first turn belong to a turn that was dropped.
+fn group_by_turn(lines: &[RecordingLine]) -> Vec<(&RecordedTurn, Vec<&RecordedBatch>)> {
+    let mut turns: Vec<(&RecordedTurn, Vec<&RecordedBatch>)> = Vec::new();
+    for line in lines {
+        match (line, turns.last_mut()) {
+            (RecordingLine::Turn(turn), _) => turns.push((turn, Vec::new())),
+            (RecordingLine::Batch(write), Some((_, writes))) => writes.push(write),
+            _ => {}
+        }
+    }
+    turns
+}
+
+/// A fresh engine, with its output and the recorded output.
+struct ReplayEngine<'a> {
+    cluster: &'a ClusterId,
+    driver: EngineDriver<ReplayPorts>,
+    recorded: EngineOutputLog,
+    replayed: EngineOutputLog,
+    /// The latest observation per probe. `None` unless the recording predates a guard.
+    latest_observations: Option<BTreeMap<(ProbeTarget, ProbeKind), Observation>>,
+}
+
+impl<'a> ReplayEngine<'a> {
+    fn new(header: &'a RecordingHeader, settings: &FleetSettings) -> ReplayEngine<'a> {
+        let driver = EngineDriver::new(settings, &header.saved.0, header.begins_at, ReplayPorts::default());
+        let latest_observations = settings.guards.disabled_guard().map(|_| BTreeMap::new());
+        ReplayEngine {
+            cluster: &header.cluster,
+            driver,
+            recorded: EngineOutputLog::default(),
+            replayed: EngineOutputLog::default(),
+            latest_observations,
+        }
+    }
+
+    fn run_turn(&mut self, turn: &RecordedTurn, writes: &[&RecordedBatch]) {
+        let ReplayEngine { cluster, driver, recorded, replayed, latest_observations } = self;
+        recorded.begin_turn();
+        replayed.begin_turn();
+        let mut events = remap_events(turn, cluster, (recorded, replayed));
+        if let Some(latest_observations) = latest_observations {
+            let acted = writes.iter().any(|write| !write.steps.is_empty());
+            let acted_at = if acted { Some(turn.now) } else { None };
+            repeat_observations(latest_observations, &mut driver.ports.probe_requests, &mut events, acted_at);
+        }
+        driver.run_turn(events, turn.now);
+        for batch in driver.ports.batches.drain(..) {
+            replayed.push_batch(batch.id);
+            let rows = records::to_write_batch(&batch, None);
+            let steps = rows.intents.into_iter().map(|row| RecordedIntent {
+                step: row.step,
+                run: row.run,
+                playbook: row.playbook,
+                node: row.node,
+                action: row.action,
+            });
+            replayed.extend(rows.records.iter().map(|row| RecordedRow::from(&row.body)), steps);
+        }
+        for write in writes {
+            recorded.push_batch(write.batch);
+            recorded.extend(write.records.iter().cloned(), write.steps.iter().cloned());
+        }
+    }
+
+    /// Returns the action that was taken, or why this engine does not take `other_action`.
+    fn decision(
+        &mut self,
+        taken: Option<ReplayDecision>,
+        other_action: Option<&RecordedIntent>,
+        at: ClockReading,
+    ) -> ReplayDecision {
+        match (taken, other_action) {
+            (Some(decision), _) => decision,
+            (None, Some(action)) => self.find_blockers(action, at),
+            (None, None) => ReplayDecision::Blocked(Vec::new()),
+        }
+    }
+
+    /// Returns what blocks this action. The engine's records show only blockers of playbooks that would otherwise run,
+    /// and its status only those that an open finding calls for. A preview shows all of them.
+    fn find_blockers(&mut self, action: &RecordedIntent, at: ClockReading) -> ReplayDecision {
+        let request = RecoveryRequest {
+            cluster: self.cluster.clone(),
+            playbook: Some(action.playbook.clone()),
+            node: Some(action.node.clone()),
+            ..RecoveryRequest::default()
+        };
+        let event = EngineEvent::CommandReceived(OperatorCommand {
+            id: 0,
+            by: "defib replay".to_owned(),
+            kind: OperatorAction::Preview(request),
+        });
+        self.driver.run_turn([event], at);
+        let preview_plan = match self.driver.ports.reply.take() {
+            Some(CommandReply::Preview(preview)) => preview.plans.into_iter().next(),
+            Some(CommandReply::Refused(_)) => return ReplayDecision::NoSuchPlaybook(action.playbook.clone()),
+            _ => None,
+        };
+        let describe = |blocker: &Blocker| {
+            (blocker.check.to_owned(), blocker.reason.to_string(), blocker.unblock_condition.describe(at.mono))
+        };
+        let status = self.driver.status(self.cluster);
+        let run = status.and_then(|status| status.run.as_ref());
+        if let Some(run) = run
+            && run.playbook == action.playbook
+            && run.node == action.node
+        {
+            let text = format!("{} is under way, and {}", run.id, run.phase);
+            return ReplayDecision::Blocked(vec![("run".to_owned(), text, "by itself".to_owned())]);
+        }
+        let is_match = |decision: &&defib_engine::status::PlaybookDecision| {
+            decision.playbook == action.playbook && decision.node == action.node
+        };
+        let decision = status.and_then(|status| status.decisions.iter().find(is_match));
+        let results = match (decision, &preview_plan) {
+            (Some(decision), _) => &decision.check_results,
+            (None, Some(plan)) => &plan.check_results,
+            (None, None) => return ReplayDecision::Blocked(Vec::new()),
+        };
+        ReplayDecision::Blocked(results.blockers.iter().map(describe).collect())
+    }
+}
+
+/// Older versions refreshed fewer probes before an action. So at the time of a recorded action, each probe that this
+/// engine requested gets its latest recorded observation again.
+fn repeat_observations(
+    latest: &mut BTreeMap<(ProbeTarget, ProbeKind), Observation>,
+    requested: &mut BTreeSet<(ProbeTarget, ProbeKind)>,
+    events: &mut Vec<EngineEvent>,
+    acted_at: Option<ClockReading>,
+) {
+    for event in events.iter() {
+        if let EngineEvent::Observed(observation) = event {
+            latest.insert((observation.target.clone(), observation.kind), observation.clone());
+        }
+    }
+    let Some(now) = acted_at else { return };
+    let restamp = |observation: &Observation| {
+        EngineEvent::Observed(Observation { sent_at: now.mono, finished_at: now.mono, ..observation.clone() })
+    };
+    events.extend(std::mem::take(requested).iter().filter_map(|probe| latest.get(probe)).map(restamp));
+}
+
+/// Returns the turn's events, with batch and step ids mapped to this engine's.
+fn remap_events(
+    turn: &RecordedTurn,
+    cluster: &ClusterId,
+    (recorded, replayed): (&mut EngineOutputLog, &mut EngineOutputLog),
+) -> Vec<EngineEvent> {
+    let mut events = Vec::new();
+    // Acknowledge batches that the recording lacks immediately, like the recorded ones.
+    if recorded.unacked.is_empty() {
+        let ack = |batch| EngineEvent::BatchStored { cluster: cluster.clone(), batch, result: Ok(()) };
+        events.extend(std::mem::take(&mut replayed.unacked).into_iter().map(ack));
+    }
+    for event in &turn.events {
+        match event {
+            EngineEvent::BatchStored { cluster, batch, result } => {
+                recorded.unacked.remove(batch);
+                let index = recorded.batches.iter().rposition(|id| id == batch);
+                let batch = index.and_then(|index| replayed.batches.get(index)).copied();
+                if let Some(batch) = batch
+                    && replayed.unacked.remove(&batch)
+                {
+                    events.push(EngineEvent::BatchStored { cluster: cluster.clone(), batch, result: result.clone() });
+                }
+            }
+            EngineEvent::StepEnded { cluster, step, outcome } => {
+                let index = recorded.steps.iter().position(|id| *id == step.0);
+                let step = index.and_then(|index| replayed.steps.get(index)).cloned().unwrap_or_else(|| step.0.clone());
+                events.push(EngineEvent::StepEnded {
+                    cluster: cluster.clone(),
+                    step: StepId(step),
+                    outcome: outcome.clone(),
+                });
+            }
+            event => events.push(event.clone()),
+        }
+    }
+    events
+}
+
+/// The recorded or the replayed output.
+#[derive(Default)]
+struct EngineOutputLog {
+    /// The numbers of all batches, in order.
+    batches: Vec<u64>,
+    /// The batches that the journal has not acknowledged yet.
+    unacked: BTreeSet<u64>,
+    /// The ids of all steps, in order.
+    steps: Vec<String>,
+    /// The records and steps of this turn.
+    rows: Vec<RecordedRow>,
+    actions: Vec<RecordedIntent>,
+    /// The checks that a run passed, by the run's id.
+    passed: BTreeMap<String, Vec<(String, String)>>,
+}
+
+impl EngineOutputLog {
+    fn push_batch(&mut self, batch: u64) {
+        self.batches.push(batch);
+        self.unacked.insert(batch);
+    }
+
+    fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedIntent>) {
+        for row in rows {
+            if let RecordBody::Decision(decision) = RecordBody::from_columns(&row.kind, &row.body) {
+                self.passed.insert(
+                    decision.run,
+                    decision.passed_checks.into_iter().map(|passed| (passed.check, passed.text)).collect(),
+                );
+            }
+            self.rows.push(row);
+        }
+        for step in steps {
+            self.steps.push(step.step.clone());
+            self.actions.push(step);
+        }
+    }
+
+    /// Drops the records and steps of the turn before.
+    fn begin_turn(&mut self) {
+        self.rows.clear();
+        self.actions.clear();
+    }
+
+    /// The action, with the checks that its run passed.
+    fn decision_for(&self, action: &RecordedIntent) -> ReplayDecision {
+        ReplayDecision::Act(action.clone(), self.passed.get(&action.run).cloned().unwrap_or_default())
+    }
+}
+
+/// Compares the actions of this turn. Returns the first difference: the recorded action, and the replay's.
+fn compare_actions(
+    result: &mut ReplayResult,
+    at: ClockReading,
+    (recorded_log, replayed_log): (&mut EngineOutputLog, &mut EngineOutputLog),
+    in_incident: bool,
+) -> Option<(Option<RecordedIntent>, Option<RecordedIntent>)> {
+    let recorded = std::mem::take(&mut recorded_log.actions);
+    let replayed = std::mem::take(&mut replayed_log.actions);
+    if !in_incident {
+        return None;
+    }
+    for index in 0..recorded.len().max(replayed.len()) {
+        let expected = recorded.get(index);
+        let actual = replayed.get(index);
+        let key = |action: &RecordedIntent| (action.playbook.clone(), action.node.clone(), action.action.clone());
+        if expected.map(key) != actual.map(key) {
+            return Some((expected.cloned(), actual.cloned()));
+        }
+        if let Some(action) = actual {
+            result.matching_actions.push((at, action.clone()));
+        }
+    }
+    None
+}
+
+fn compare_rows(
+    result: &mut ReplayResult,
+    at: ClockReading,
+    (recorded_log, replayed_log): (&mut EngineOutputLog, &mut EngineOutputLog),
+    in_incident: bool,
+) {
+    let recorded = std::mem::take(&mut recorded_log.rows);
+    let replayed = std::mem::take(&mut replayed_log.rows);
+    if !in_incident || result.row_diff.is_some() {
+        return;
+    }
+    for index in 0..recorded.len().max(replayed.len()) {
+        let expected = recorded.get(index);
+        let actual = replayed.get(index);
+        if expected != actual {
+            result.row_diff = Some(RecordDiff { at, recorded: expected.cloned(), replayed: actual.cloned() });
+            return;
+        }
+        result.matching_rows += 1;
+    }
+}
+
+/// Collects the engine's output. Other requests need no response, because the recording has the responses.
+#[derive(Default)]
+struct ReplayPorts {
+    batches: Vec<JournalBatch>,
+    reply: Option<CommandReply>,
+    probe_requests: BTreeSet<(ProbeTarget, ProbeKind)>,
+}
+
+impl EnginePorts for ReplayPorts {
+    fn write_batch(&mut self, batch: JournalBatch) {
+        self.batches.push(batch);
+    }
+
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
+        self.probe_requests.insert((target, kind));
+    }
+
+    fn start_step(&mut self, _: StepPermit) {}
+
+    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+
+    fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
+
+    fn reply(&mut self, _: u64, reply: CommandReply) {
+        self.reply = Some(reply);
+    }
+}

@@ -1,0 +1,246 @@
+//! Graceful shutdown: handles signals, waits for in-flight actions, and closes the journal.
+//!
+//! To restart a service, Talos stops it, and starts it again only while the caller is still connected. So defib waits
+//! up to two minutes for that response, says so, and starts nothing new. A second signal exits immediately and names
+//! the service that may stay stopped. Without that option, operators would kill the process and see no message.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant};
+
+use defib_clusters::execute::{PendingTalosCall, PendingTalosCalls};
+use defib_engine::action::Action;
+use defib_engine::event::EngineEvent;
+use defib_engine::record::{StepId, StepOutcome};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use super::ports::DaemonPorts;
+use super::{ClusterBackend, DaemonError};
+use crate::driver::EngineDriver;
+
+/// How long to wait for the journal to flush at exit.
+const JOURNAL_CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// A second signal within this time counts as the first one: for one Ctrl-C, both the terminal and the program that
+/// started us may send a signal.
+const SIGNAL_DEBOUNCE: Duration = Duration::from_secs(1);
+const SIGNAL_QUEUE_CAPACITY: usize = 4;
+
+/// Shutdown requests, each with the name of the signal or caller.
+pub type SignalReceiver = mpsc::Receiver<&'static str>;
+
+/// The signal that makes a daemon reload its configuration.
+pub(super) const RELOAD_SIGNAL: &str = "SIGHUP";
+
+/// Whether the process was started in a terminal. Closing the terminal also sends SIGHUP, and must stop the daemon
+/// instead of reloading it.
+pub(super) struct ControllingTerminal(bool);
+
+impl ControllingTerminal {
+    pub(super) fn detect() -> ControllingTerminal {
+        ControllingTerminal(ControllingTerminal::is_attached())
+    }
+
+    pub(super) fn is_gone(&self) -> bool {
+        self.0 && !ControllingTerminal::is_attached()
+    }
+
+    fn is_attached() -> bool {
+        std::io::stdin().is_terminal() || std::io::stdout().is_terminal() || std::io::stderr().is_terminal()
+    }
+}
+
+/// The results of waiting for in-flight steps at shutdown.
+#[derive(Debug, Default)]
+pub(super) struct ShutdownOutcomes {
+    /// The outcomes of steps that were under way.
+    pub(super) outcomes: BTreeMap<StepId, StepOutcome>,
+    /// The second signal, if one ended the wait.
+    pub(super) aborted_by: Option<&'static str>,
+}
+
+/// Installs handlers for the shutdown signals and [`RELOAD_SIGNAL`]. Without them the kernel would kill the process
+/// immediately, with a step in progress and the journal open.
+///
+/// # Errors
+/// [`DaemonError::Signals`].
+pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
+    let (signal_tx, signals) = mpsc::channel(SIGNAL_QUEUE_CAPACITY);
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    for (kind, name) in [
+        (SignalKind::terminate(), "SIGTERM"),
+        (SignalKind::interrupt(), "SIGINT"),
+        (SignalKind::hangup(), RELOAD_SIGNAL),
+        (SignalKind::user_defined1(), "SIGUSR1"),
+        (SignalKind::user_defined2(), "SIGUSR2"),
+    ] {
+        if kind == SignalKind::hangup() && is_ignored(&status, kind) {
+            continue;
+        }
+        let mut stream = signal(kind).map_err(DaemonError::Signals)?;
+        let signal_tx = signal_tx.clone();
+        tokio::spawn(async move { while stream.recv().await.is_some() && signal_tx.send(name).await.is_ok() {} });
+    }
+    Ok(signals)
+}
+
+/// Returns whether the signal was set to be ignored by the parent, such as `nohup`. defib then ignores it too.
+fn is_ignored(status: &str, kind: SignalKind) -> bool {
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    mask >> (kind.as_raw_value() - 1) & 1 == 1
+}
+
+pub(super) async fn next_signal(signals: &mut SignalReceiver) -> &'static str {
+    signals.recv().await.unwrap_or("its caller")
+}
+
+/// Waits for the Talos calls that must not be interrupted, and collects the outcomes of all steps meanwhile.
+pub(super) async fn drain_in_flight(
+    in_flight: &PendingTalosCalls,
+    incoming: &mut mpsc::Receiver<EngineEvent>,
+    signals: &mut SignalReceiver,
+    mut announce: impl FnMut(String),
+) -> ShutdownOutcomes {
+    let mut outcomes = ShutdownOutcomes::default();
+    let started = Instant::now();
+    in_flight.list().iter().for_each(|pending| announce(waiting_message(pending)));
+    loop {
+        tokio::select! {
+            biased;
+            Some(signal_name) = signals.recv() => if started.elapsed() >= SIGNAL_DEBOUNCE {
+                outcomes.aborted_by = Some(signal_name);
+                in_flight.list().iter().for_each(|pending| announce(abandon_message(pending, signal_name)));
+                break;
+            },
+            () = in_flight.wait_until_empty() => break,
+            Some(event) = incoming.recv() => outcomes.record_event(event),
+        }
+    }
+    while let Ok(event) = incoming.try_recv() {
+        outcomes.record_event(event);
+    }
+    outcomes
+}
+
+impl ShutdownOutcomes {
+    fn record_event(&mut self, event: EngineEvent) {
+        if let EngineEvent::StepEnded { step, outcome, .. } = event {
+            self.outcomes.insert(step, outcome);
+        }
+    }
+
+    /// Returns the outcome of a step that has none in the journal yet: the one received, or *unknown*.
+    pub(super) fn take_outcome(&mut self, step: &StepId, signal_name: &str) -> StepOutcome {
+        self.outcomes.remove(step).unwrap_or_else(|| {
+            let abort_note = match self.aborted_by {
+                Some(second_signal) => format!(", and at once by {second_signal}"),
+                None => String::new(),
+            };
+            StepOutcome::Unknown(format!(
+                "defib was ended by {signal_name}{abort_note}, before this step's end was known"
+            ))
+        })
+    }
+}
+
+/// The action, such as `restart kubelet`, and what may happen if its caller disconnects.
+fn describe_interruption(action: &Action) -> (String, &'static str) {
+    match action {
+        Action::RestartService { service, .. } => (format!("restart {}", service.id()), "would leave it stopped"),
+        Action::RestartContainer { container, .. } => {
+            (format!("restart the container {}", container.name()), "may leave it hanging")
+        }
+        other => (other.to_string(), "may leave it half done"),
+    }
+}
+
+fn waiting_message(pending: &PendingTalosCall) -> String {
+    let (description, risk) = describe_interruption(&pending.action);
+    format!(
+        "waiting for Talos's answer to {description} on {}, two minutes at the longest: ending now {risk} (Ctrl-C or SIGTERM again does it)",
+        pending.node
+    )
+}
+
+fn abandon_message(pending: &PendingTalosCall, signal_name: &str) -> String {
+    let (description, _) = describe_interruption(&pending.action);
+    let node = &pending.node;
+    let address = match pending.address {
+        Some(address) => address.to_string(),
+        None => format!("ADDRESS-OF-{node}"),
+    };
+    match &pending.action {
+        Action::RestartService { service, .. } => format!(
+            "{signal_name} again: Talos has not answered {description} on {node}, and may leave it stopped for good. `defib run` in mode ask or act starts it \
+             again within a quarter of an hour; by hand: `talosctl -n {address} service {service} start`",
+            service = service.id()
+        ),
+        _ => format!(
+            "{signal_name} again: Talos has not answered {description} on {node}; `defib check` shows whether it runs"
+        ),
+    }
+}
+
+/// Closes the journal after flushing its queue. Gives up if the disk hangs.
+pub(super) fn close_journal<O: ClusterBackend + Send + 'static>(driver: EngineDriver<DaemonPorts<O>>) {
+    let (done_tx, done_rx) = sync_channel::<()>(1);
+    let spawned = std::thread::Builder::new().name("end".to_owned()).spawn(move || {
+        drop(driver);
+        let _ = done_tx.send(());
+    });
+    if spawned.is_ok() && done_rx.recv_timeout(JOURNAL_CLOSE_TIMEOUT).is_err() {
+        tracing::error!("the journal does not take the end of the story in time");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::action::{RestartableContainer, RestartableService};
+
+    use super::*;
+
+    fn unanswered(action: Action) -> PendingTalosCall {
+        PendingTalosCall { action, node: "cp1".to_owned(), address: Some([192, 0, 2, 1].into()) }
+    }
+
+    #[test]
+    fn shutdown_messages_state_the_risk_for_the_node() {
+        let deadline = Duration::from_secs(60);
+        let service = RestartableService::Kubelet;
+        let restart = unanswered(Action::RestartService { service, deadline });
+        let message = waiting_message(&restart);
+        assert!(message.starts_with("waiting for Talos's answer to restart kubelet on cp1, "), "{message}");
+        assert!(message.contains("ending now would leave it stopped"), "{message}");
+        let message = abandon_message(&restart, "SIGINT");
+        assert!(
+            message.starts_with("SIGINT again: ") && message.ends_with("`talosctl -n 192.0.2.1 service kubelet start`"),
+            "{message}"
+        );
+        let container = RestartableContainer::KubeApiserver;
+        let message = waiting_message(&unanswered(Action::RestartContainer { container, deadline }));
+        assert!(message.contains("restart the container kube-apiserver on cp1"), "{message}");
+    }
+
+    #[tokio::test]
+    async fn received_outcomes_are_kept_and_the_rest_are_unknown() {
+        let (events, mut incoming) = mpsc::channel(4);
+        let (signal_tx, mut signals) = mpsc::channel(4);
+        let step = |id: &str| StepId(id.to_owned());
+        let outcome = StepOutcome::Done("restarted".to_owned());
+        let ended = EngineEvent::StepEnded { cluster: "prod".to_owned(), step: step("a"), outcome: outcome.clone() };
+        events.send(ended).await.unwrap();
+        // The same Ctrl-C, sent again by the program that started us.
+        signal_tx.send("SIGINT").await.unwrap();
+        let mut outcomes =
+            drain_in_flight(&PendingTalosCalls::default(), &mut incoming, &mut signals, |message| panic!("{message}"))
+                .await;
+        assert_eq!((outcomes.aborted_by, outcomes.take_outcome(&step("a"), "SIGINT")), (None, outcome));
+        let unknown = outcomes.take_outcome(&step("b"), "SIGINT");
+        assert!(
+            matches!(&unknown, StepOutcome::Unknown(reason) if reason.contains("ended by SIGINT, before")),
+            "{unknown:?}"
+        );
+    }
+}

@@ -1,0 +1,109 @@
+//! Counts observed time and outage time per cluster.
+//!
+//! The totals are journaled once a minute and at shutdown, so a crash loses at most one minute. Time in an unknown
+//! state is not counted.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::observation::ClusterId;
+use defib_engine::time::{ClockReading, MonotonicTime};
+use defib_journal::DailyUptime;
+use defib_presentation::api::HealthLevel;
+
+const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
+/// A longer gap means that defib itself was stalled and observed nothing.
+const MAX_GAP: Duration = Duration::from_secs(90);
+const DAY_MS: i64 = 86_400_000;
+
+/// Uptime totals that are not in the journal yet.
+#[derive(Default)]
+pub(super) struct UptimeCounter {
+    /// The state of each cluster, and up to when it is counted.
+    states: BTreeMap<ClusterId, (HealthLevel, MonotonicTime)>,
+    /// By cluster and day: the milliseconds that were watched, and those of an outage.
+    totals: BTreeMap<(ClusterId, i64), (i64, i64)>,
+    flushed_at: MonotonicTime,
+}
+
+impl UptimeCounter {
+    pub(super) fn set_level(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
+        if let Some(before) = self.states.insert(cluster.clone(), (level, now.mono)) {
+            self.accumulate(cluster, before, now);
+        }
+    }
+
+    pub(super) fn is_due(&self, now: ClockReading) -> bool {
+        now.mono.since(self.flushed_at) >= FLUSH_INTERVAL
+    }
+
+    /// Returns the totals up to `now`. From then on, only clusters that pass `is_watched` are counted.
+    pub(super) fn flush(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) -> Vec<DailyUptime> {
+        for (cluster, state) in std::mem::take(&mut self.states) {
+            self.accumulate(&cluster, state, now);
+            if is_watched(&cluster) {
+                self.states.insert(cluster, (state.0, now.mono));
+            }
+        }
+        self.flushed_at = now.mono;
+        let minutes = |ms: i64| ms as f64 / 60_000.0;
+        let day = |((cluster, day), (watched, outage))| DailyUptime {
+            cluster,
+            day,
+            watched_minutes: minutes(watched),
+            outage_minutes: minutes(outage),
+        };
+        std::mem::take(&mut self.totals).into_iter().map(day).collect()
+    }
+
+    /// The duration comes from the monotonic clock. The wall clock only determines the day.
+    fn accumulate(&mut self, cluster: &ClusterId, (level, since): (HealthLevel, MonotonicTime), now: ClockReading) {
+        let elapsed = now.mono.since(since);
+        if level == HealthLevel::Unknown || elapsed > MAX_GAP {
+            return;
+        }
+        let elapsed = i64::try_from(elapsed.as_millis()).unwrap_or_default();
+        let day = now.wall.0.div_euclid(DAY_MS);
+        let today = now.wall.0.rem_euclid(DAY_MS).min(elapsed);
+        for (day, ms) in [(day - 1, elapsed - today), (day, today)].into_iter().filter(|(_, ms)| *ms > 0) {
+            let (watched, outage) = self.totals.entry((cluster.clone(), day)).or_default();
+            *watched += ms;
+            if level == HealthLevel::Outage {
+                *outage += ms;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::time::UnixMs;
+
+    use super::*;
+
+    #[test]
+    fn splits_time_by_day_and_skips_unobserved_time() {
+        // Midnight comes after 45 s.
+        let at = |s: u32| ClockReading {
+            mono: MonotonicTime(u64::from(s) * 1_000),
+            wall: UnixMs(DAY_MS + (i64::from(s) - 45) * 1_000),
+        };
+        let mut uptime = UptimeCounter::default();
+        let prod = "prod".to_owned();
+        let take = |uptime: &mut UptimeCounter, s, still_watched| -> Vec<_> {
+            uptime
+                .flush(at(s), |_| still_watched)
+                .iter()
+                .map(|day| (day.day, day.watched_minutes, day.outage_minutes))
+                .collect()
+        };
+        for (s, level) in [(0, HealthLevel::Unknown), (15, HealthLevel::Degraded), (30, HealthLevel::Outage)] {
+            uptime.set_level(&prod, level, at(s));
+        }
+        assert!(!uptime.is_due(at(59)) && uptime.is_due(at(60)));
+        assert_eq!(take(&mut uptime, 60, true), [(0, 0.5, 0.25), (1, 0.25, 0.25)]);
+        assert_eq!(take(&mut uptime, 600, true), [], "defib stood still");
+        assert_eq!(take(&mut uptime, 660, false), [(1, 1.0, 1.0)]);
+        assert_eq!(take(&mut uptime, 720, true), [], "the cluster is gone");
+    }
+}

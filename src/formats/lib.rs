@@ -1,0 +1,7 @@
+//! Parsers for the formats that defib reads, and sanitizers for untrusted text.
+
+pub mod kubeconfig;
+pub mod pem;
+pub mod promtext;
+pub mod sanitize;
+pub mod yaml;

@@ -1,0 +1,195 @@
+//! Describes what defib is doing about a cluster, or why it does nothing.
+
+use defib_engine::action::ActionClass;
+use defib_engine::blocker::{AUTHORITY_GUARD, WHEN_CONDITION};
+use defib_engine::finding::Severity;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::{ClusterStatus, RunStatus};
+use defib_system::wall_clock;
+
+use crate::api::{
+    BlockerJson, PlaybookPlanJson, TextContext, UnblockCategory, UnblockConditionJson, blockers, display_blockers,
+    group_by_key, is_inapplicable,
+};
+
+pub(super) fn describe_activity(context: TextContext<'_>, status: &ClusterStatus) -> String {
+    if let Some(run) = &status.run {
+        let effect = match run.effect {
+            Some(effect) if run.starts_at.is_some() => format!(" {effect}"),
+            _ => String::new(),
+        };
+        return format!("{} on {} ({}) {}.{effect}", run.playbook, run.node, run.id, describe_phase(run));
+    }
+    if let Some(harm) = &status.harm {
+        let ack_command = harm.ack_command(&context.cluster.name);
+        return format!(
+            "nothing more until an operator has looked: {harm}. When it is safe for defib to act again: `{ack_command}`."
+        );
+    }
+    if let Some(pause) = status.pauses.iter().find(|pause| pause.blocks_from <= ActionClass::Service) {
+        return format!("nothing by itself: paused by {}.", pause.by);
+    }
+    if status.self_isolated {
+        return "nothing while it is cut off. The cluster may be healthy: do not restart a node because of this."
+            .to_owned();
+    }
+    if status.decisions.is_empty() {
+        return if status.findings.iter().all(|finding| finding.class == Severity::Advice) {
+            "watching.".to_owned()
+        } else {
+            "nothing: no playbook can repair this.".to_owned()
+        };
+    }
+    describe_plans(context.mode, status)
+}
+
+/// Describes a run's phase, to follow its name. Gives the start time rather than a countdown, which would change the
+/// text every second.
+pub(in crate::api) fn describe_phase(run: &RunStatus) -> String {
+    match run.starts_at {
+        Some(at) => format!("starts at {} unless somebody pauses it", wall_clock::format_time(at.0)),
+        None => run.phase.to_owned(),
+    }
+}
+
+/// Describes the playbook that would run and the permission that it needs, or else the nearest playbook and its
+/// blocker.
+fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
+    let plans = blockers::ranked_plans(status, status.now.mono);
+    let names = |filter: fn(&&PlaybookPlanJson) -> bool| format_plans(plans.iter().filter(filter));
+    // Playbooks that only save logs repair nothing.
+    let unblocked = names(|plan| plan.blockers.is_empty() && !is_read_only(plan));
+    let runnable = names(|plan| plan.would_run && !is_read_only(plan));
+    let Some(ready) = plans.iter().find(|plan| plan.would_run && !is_read_only(plan)) else {
+        return match (status.mode(mode), &status.unreadable_credentials) {
+            (OperatingMode::Observe, Some(unread)) => {
+                format!("nothing: {unread}. Until that is repaired, defib only observes. Repair this outage yourself.")
+            }
+            (OperatingMode::Observe, None) => {
+                "nothing, now or later, in mode observe. Repair this yourself.".to_owned()
+            }
+            (OperatingMode::Ask | OperatingMode::Act, _) => describe_nearest_plan(&plans),
+        };
+    };
+    // For a proven playbook, the command is already the operator's first step.
+    let recover_hint =
+        if playbook_awaiting_recover(mode, status).is_some() { "" } else { " `defib recover` runs it once." };
+    match status.mode(mode) {
+        OperatingMode::Observe => match &status.unreadable_credentials {
+            Some(unread) => {
+                format!("nothing: {unread}. Until that is repaired, defib only observes. It would run {runnable}.")
+            }
+            None => format!("nothing, in mode observe. It would run {runnable}.{recover_hint}"),
+        },
+        OperatingMode::Ask if status.proposal.is_some() => describe_proposal(status, &plans),
+        OperatingMode::Act if !unblocked.is_empty() => format!("about to run {unblocked}."),
+        OperatingMode::Ask | OperatingMode::Act => {
+            let reason = ready.blockers.first().map_or("", |blocker| blocker.text.as_str());
+            format!("nothing by itself. {runnable} is ready to run, but {reason}.{recover_hint}")
+        }
+    }
+}
+
+/// Returns the proven playbook that would repair a failure now and only needs `defib recover`. `None` during a pause.
+pub(super) fn playbook_awaiting_recover(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
+    let busy = status.run.is_some() || status.proposal.is_some();
+    if busy
+        || status.harm.is_some()
+        || !status.pauses.is_empty()
+        || status.unreadable_credentials.is_some()
+        || !status.has_failure()
+    {
+        return None;
+    }
+    let plans = blockers::ranked_plans(status, status.now.mono);
+    let mut ready = plans.iter().filter(|plan| plan.would_run && !is_read_only(plan));
+    let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
+    let plan = ready.next()?;
+    if runs_automatically || plan.unproven { None } else { Some(plan.playbook.clone()) }
+}
+
+/// Describes the plan for a one-off check, which never acts: what `recover` would run, or the nearest playbook and its
+/// blocker.
+pub(in crate::api) fn describe_check_activity(context: TextContext<'_>, status: &ClusterStatus) -> String {
+    let plans = blockers::ranked_plans(status, status.now.mono);
+    let runnable = format_plans(plans.iter().filter(|plan| plan.would_run && !is_read_only(plan)));
+    if !runnable.is_empty() {
+        return context.qualify_commands(&format!("only looked. `defib recover` can run {runnable}, and asks first."));
+    }
+    match first_applicable(&plans) {
+        Some((plan, Some(blocker))) => {
+            format!("only looked. The nearest playbook, {}, is blocked: {}.", format_plan(plan), blocker.text)
+        }
+        _ => "only looked. No playbook answers this.".to_owned(),
+    }
+}
+
+fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookPlanJson]) -> String {
+    let Some(proposal) = &status.proposal else { return String::new() };
+    let matching = plans.iter().find(|plan| plan.playbook == proposal.playbook && plan.node == proposal.node);
+    let label = match matching {
+        Some(plan) => format_plan(plan),
+        None => format!("{} on {}", proposal.playbook, proposal.node),
+    };
+    format!("waits for an operator to approve {label}: `defib approve {}`.", proposal.run)
+}
+
+/// Describes the playbook that would run first, and what it waits for.
+fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
+    let Some((plan, blocker)) = first_applicable(plans) else {
+        return "nothing yet: no playbook that you allowed can repair what is known so far. `defib explain --all` shows the others.".to_owned();
+    };
+    let only_early =
+        plan.blockers.iter().all(|blocker| [WHEN_CONDITION, AUTHORITY_GUARD].contains(&blocker.check.as_str()));
+    let label = format_plan(plan);
+    // Prefer a blocker that time alone does not clear: the end of a wait starts nothing while it remains.
+    let lasting_blocker = plan
+        .blockers
+        .iter()
+        .find(|blocker| blocker.unblocked_by != UnblockCategory::Time && blocker.check != AUTHORITY_GUARD);
+    let is_lasting = blocker.is_some_and(|blocker| blocker.unblocked_by != UnblockCategory::Time);
+    let blocker = if is_lasting { blocker } else { lasting_blocker.or(blocker) };
+    match blocker {
+        Some(blocker) if blocker.unblocked_by == UnblockCategory::Time => {
+            // defib does not suggest an unproven playbook.
+            let waive_hint =
+                if only_early && !plan.unproven { " To run it now: `defib recover --waive-for`." } else { "" };
+            format!("waits {}. Then it runs {label}, if that is still needed.{waive_hint}", blocker.unblock_text)
+        }
+        Some(blocker) if blocker.until == UnblockConditionJson::Acknowledgement => {
+            let PlaybookPlanJson { playbook, node, .. } = plan;
+            let ack_command = format!("`defib ack --playbook {playbook} --node {node}`");
+            format!("nothing yet: {}. Repair {node} by hand, then run {ack_command}.", blocker.text)
+        }
+        Some(blocker) => format!("does not run {label} now: {}.", blocker.text),
+        None => format!("does not run {label} now."),
+    }
+}
+
+/// Returns the nearest applicable playbook and its blocker, the same one that the list of all playbooks shows.
+fn first_applicable(plans: &[PlaybookPlanJson]) -> Option<(&PlaybookPlanJson, Option<&BlockerJson>)> {
+    let applicable: Vec<&PlaybookPlanJson> = plans.iter().filter(|plan| !plan.inapplicable).collect();
+    let blockers = display_blockers(&applicable.iter().map(|plan| plan.blockers.as_slice()).collect::<Vec<_>>());
+    Some((*applicable.first()?, blockers.into_iter().next().flatten()))
+}
+
+/// Returns whether the playbook only saves logs and changes nothing.
+fn is_read_only(plan: &PlaybookPlanJson) -> bool {
+    plan.inapplicable && !is_inapplicable(&plan.blockers)
+}
+
+fn format_plan(plan: &PlaybookPlanJson) -> String {
+    let unproven = if plan.unproven { " (unproven)" } else { "" };
+    format!("{}{unproven} on {}", plan.playbook, plan.node)
+}
+
+/// Formats each playbook once, with all its nodes.
+fn format_plans<'a>(plans: impl Iterator<Item = &'a PlaybookPlanJson>) -> String {
+    let by_playbook = group_by_key(plans.map(|plan| (plan.playbook.as_str(), plan)));
+    let format_group = |(_, plans): (&str, Vec<&PlaybookPlanJson>)| {
+        let Some((first, others)) = plans.split_first() else { return String::new() };
+        let other_nodes: String = others.iter().map(|plan| format!(", {}", plan.node)).collect();
+        format_plan(first) + &other_nodes
+    };
+    by_playbook.into_iter().map(format_group).collect::<Vec<_>>().join("; ")
+}

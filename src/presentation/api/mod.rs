@@ -1,0 +1,262 @@
+//! The versioned JSON types of all machine-readable output: `--output json`, the socket and the listener.
+//!
+//! They are built from `Status`, observations and journal rows, never the other way round. [`ClusterStateJson`] is a
+//! cluster's state in every view, [`CheckReport`] adds the results of a one-off check, and [`CommandResponse`] is the
+//! daemon's response to a command.
+
+use defib_engine::blocker::{Blocker, UnblockCondition};
+use defib_engine::finding::FindingKey;
+use defib_engine::reason as engine;
+use defib_engine::status::PlaybookDecision;
+use defib_engine::time::MonotonicTime;
+use defib_journal::body;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+mod audit;
+mod blockers;
+mod cell;
+mod check;
+mod command;
+mod context;
+mod headline;
+mod level;
+mod missing_credentials;
+mod node_metrics;
+mod postmortem;
+mod reason;
+mod response;
+mod restore_plan;
+mod state;
+mod workers;
+
+pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
+pub use blockers::{blocker_counts, display_blockers, distinct_blockers, is_inapplicable};
+pub(crate) use cell::{StatusCell, is_layer_fault};
+pub use check::{CheckReport, ProbeResultJson, build_check_report};
+pub use command::{API_PATH_PREFIX, CONFIG_MISMATCH_HINT, CommandRequest, socket_path};
+pub(crate) use context::TextContext;
+pub use context::WatchedCluster;
+pub use headline::{
+    CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_STEP_PREFIX, build_headline, finding_steps,
+};
+pub(crate) use headline::{HINT_SEPARATOR, IMPACT_UNKNOWN, is_early, is_symptom};
+pub use level::HealthLevel;
+pub use missing_credentials::{MissingCredential, missing_credentials};
+pub use node_metrics::NodeMetricsJson;
+pub use postmortem::{IncidentBrief, IncidentReport, ReportStatement};
+pub use reason::{UnblockConditionJson, UnknownReasonJson};
+pub use response::{CommandOutcome, CommandResponse, OfferedPlanJson, preview_to_json};
+pub(crate) use restore_plan::build_restore_plan;
+pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson};
+pub use state::{
+    ActiveRunJson, ApiRouteJson, ClusterStateJson, EventRecordJson, HarmJson, IncidentJson, OpenFindingJson,
+    PauseEntry, ProposedRunJson, RunLimitJson, StateContext, StateSource, build_cluster_state, record_to_json,
+};
+pub use workers::WorkersJson;
+
+/// The API version. Within a version, fields may be added, but never renamed or removed.
+pub const API_VERSION: u32 = 1;
+
+/// The notice shown with all output about a simulated cluster.
+pub const SIMULATION_NOTICE: &str = "MODEL: a rehearsal on a simulated cluster. Nothing here is real";
+
+/// Identifies a finding by its name and its scope: a node, or `cluster`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename = "Named")]
+pub struct FindingKeyJson {
+    /// The finding.
+    pub finding: String,
+    /// The node, or `cluster`.
+    pub scope: String,
+}
+
+impl From<&FindingKey> for FindingKeyJson {
+    fn from(key: &FindingKey) -> FindingKeyJson {
+        FindingKeyJson { finding: key.rule.to_owned(), scope: key.subject.to_string() }
+    }
+}
+
+impl From<&body::FindingRef> for FindingKeyJson {
+    fn from(key: &body::FindingRef) -> FindingKeyJson {
+        FindingKeyJson { finding: key.finding.clone(), scope: key.scope.clone() }
+    }
+}
+
+/// A condition whose state is unknown.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Unknown")]
+pub struct UnknownFindingJson {
+    /// Its name and scope.
+    #[serde(flatten)]
+    pub key: FindingKeyJson,
+    /// Its layer.
+    pub layer: String,
+    /// The class that it would have: `outage`, `degraded`, `risk` or `advice`.
+    #[serde(default)]
+    pub class: String,
+    /// Why its state is unknown.
+    #[serde(rename = "why")]
+    pub message: String,
+    /// The machine-readable reason: its `kind`, and the related probe, node or age.
+    #[serde(default)]
+    pub reason: UnknownReasonJson,
+}
+
+impl UnknownFindingJson {
+    /// Returns whether the condition would be degraded or an outage, not only a risk.
+    pub(crate) fn is_degraded_or_worse(&self) -> bool {
+        is_degraded_or_worse(&self.class)
+    }
+}
+
+/// Returns whether a finding of this class is degraded or an outage, not only a risk.
+fn is_degraded_or_worse(class: &str) -> bool {
+    HealthLevel::from_name(class) >= Some(HealthLevel::Degraded)
+}
+
+/// The evaluation of a playbook for one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Plan")]
+pub struct PlaybookPlanJson {
+    /// The playbook.
+    pub playbook: String,
+    /// The node.
+    pub node: String,
+    /// Only an operator's permission is missing.
+    #[serde(rename = "would")]
+    pub would_run: bool,
+    /// It is not expected to run here: it is not armed, changes nothing, or has nothing to do on this node.
+    #[serde(default)]
+    #[serde(rename = "aside")]
+    pub inapplicable: bool,
+    /// It was never tested on real components.
+    #[serde(default)]
+    pub unproven: bool,
+    /// The checks that passed.
+    pub passed: Vec<PassedCheckJson>,
+    /// The checks that block it.
+    #[serde(rename = "holds")]
+    pub blockers: Vec<BlockerJson>,
+}
+
+/// A check that passed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "CheckText")]
+pub struct PassedCheckJson {
+    /// The check.
+    pub check: String,
+    /// Why it passed, with the measured values.
+    pub text: String,
+    /// The machine-readable values, by name. Values whose name ends in `_ms` are milliseconds.
+    #[serde(default)]
+    #[serde(rename = "figures")]
+    pub values: Value,
+}
+
+/// A blocker: a check that did not pass.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "HoldText")]
+pub struct BlockerJson {
+    /// The check.
+    pub check: String,
+    /// Why it did not pass, with the measured values.
+    pub text: String,
+    /// The machine-readable values, by name. Values whose name ends in `_ms` are milliseconds.
+    #[serde(default)]
+    #[serde(rename = "figures")]
+    pub values: Value,
+    /// How long it blocks, such as `until etcd-quorum-lost ends`.
+    #[serde(rename = "lifts")]
+    pub unblock_text: String,
+    /// The machine-readable category of the event that unblocks it.
+    #[serde(rename = "lifted_by")]
+    pub unblocked_by: UnblockCategory,
+    /// The machine-readable unblock condition: its `kind`, and the related finding, probe or time.
+    #[serde(default)]
+    pub until: UnblockConditionJson,
+}
+
+/// The category of the event that clears a blocker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[serde(rename = "LiftedBy")]
+pub enum UnblockCategory {
+    /// Time alone.
+    Time,
+    /// A change of the cluster, or of defib itself.
+    Change,
+    /// An operator must act.
+    #[serde(rename = "person")]
+    Operator,
+}
+
+impl From<&UnblockCondition> for UnblockCategory {
+    fn from(condition: &UnblockCondition) -> UnblockCategory {
+        match condition {
+            UnblockCondition::At(_) => UnblockCategory::Time,
+            UnblockCondition::FindingCloses(_)
+            | UnblockCondition::FreshProbe(_)
+            | UnblockCondition::RunEnds
+            | UnblockCondition::JournalWritable
+            | UnblockCondition::NodeStateChange
+            | UnblockCondition::NotApplicable => UnblockCategory::Change,
+            UnblockCondition::OperatorChange
+            | UnblockCondition::ModeChange
+            | UnblockCondition::Approval
+            | UnblockCondition::Ack
+            | UnblockCondition::ProbeConfigured(_)
+            | UnblockCondition::PlaybookAllowed => UnblockCategory::Operator,
+        }
+    }
+}
+
+fn unknown_to_json(unknown: &defib_engine::status::UnknownCondition) -> UnknownFindingJson {
+    UnknownFindingJson {
+        key: FindingKeyJson::from(&unknown.key),
+        layer: unknown.layer.name().to_owned(),
+        class: unknown.class.name().to_owned(),
+        message: unknown.reason.to_string(),
+        reason: (&unknown.reason).into(),
+    }
+}
+
+fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> PlaybookPlanJson {
+    let passed = decision.check_results.passed.iter();
+    PlaybookPlanJson {
+        playbook: decision.playbook.clone(),
+        node: decision.node.clone(),
+        would_run: decision.would_run(),
+        inapplicable: false,
+        unproven: !decision.proof.is_sufficient(),
+        passed: passed.map(passed_check_to_json).collect(),
+        blockers: decision.check_results.blockers.iter().map(|blocker| blocker_to_json(blocker, now)).collect(),
+    }
+}
+
+fn passed_check_to_json((check, message): &(&'static str, engine::ReasonMessage)) -> PassedCheckJson {
+    PassedCheckJson { check: (*check).to_owned(), text: message.to_string(), values: reason::values_to_json(message) }
+}
+
+fn blocker_to_json(blocker: &Blocker, now: MonotonicTime) -> BlockerJson {
+    BlockerJson {
+        check: blocker.check.to_owned(),
+        text: blocker.reason.to_string(),
+        values: reason::values_to_json(&blocker.reason),
+        unblock_text: blocker.unblock_condition.describe(now),
+        unblocked_by: (&blocker.unblock_condition).into(),
+        until: UnblockConditionJson::from_condition(&blocker.unblock_condition, now),
+    }
+}
+
+/// Groups values by key. Keys keep the order in which they first appear.
+pub(crate) fn group_by_key<K: PartialEq, V>(items: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
+    let mut groups: Vec<(K, Vec<V>)> = Vec::new();
+    for (key, value) in items {
+        match groups.iter_mut().find(|(known, _)| *known == key) {
+            Some((_, values)) => values.push(value),
+            None => groups.push((key, vec![value])),
+        }
+    }
+    groups
+}

@@ -1,0 +1,365 @@
+//! Prometheus metrics for probes, findings and runs, all with the prefix `defib_`.
+//!
+//! Label values are bounded by the configuration and the engine's tables: cluster, node, probe kind, outcome, finding,
+//! playbook. A three-node cluster produces less than 10 KB, even after an outage, because Prometheus may scrape 500
+//! clusters every few seconds. `metrics: full` yields about ten times as many series (see [`enable_full_metrics`]). The
+//! metrics are served in `web`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use defib_engine::event::EngineEvent;
+use defib_engine::finding::FindingSubject;
+use defib_engine::ledger::LimitUsage;
+use defib_engine::observation::{
+    ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeScope, ProbeTarget, SnapshotStatus,
+};
+use defib_engine::record::{JournalBatch, JournalRecord, RunOutcome};
+use defib_engine::status::ClusterStatus;
+use metrics::{counter, describe_counter, describe_gauge, gauge};
+use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
+
+use crate::api::HealthLevel;
+
+const PROBE_DURATION: &str = "defib_probe_duration_seconds";
+const DURATION_BUCKET: &str = "defib_probe_duration_seconds_bucket";
+const DURATION_SUM: &str = "defib_probe_duration_seconds_sum";
+const DURATION_COUNT: &str = "defib_probe_duration_seconds_count";
+const BLOCKER: &str = "defib_hold";
+const PROBE_OUTCOME: &str = "defib_probe_outcome_total";
+const SUSPICIONS: &str = "defib_suspicions_total";
+const CLUSTER_STATE: &str = "defib_cluster_state";
+pub(crate) const FINDING: &str = "defib_finding";
+pub(crate) const INCIDENT: &str = "defib_incident";
+const BUDGET_REMAINING: &str = "defib_budget_remaining";
+const RUNS: &str = "defib_runs_total";
+const JOURNAL_UP: &str = "defib_journal_up";
+const ROUTE_DIRECT: &str = "defib_route_direct";
+const ROUTE_READY: &str = "defib_route_ready_apiservers";
+const SNAPSHOT_TIMESTAMP: &str = "defib_snapshot_timestamp_seconds";
+const SNAPSHOT_BYTES: &str = "defib_snapshot_bytes";
+const HOST_MEMORY: &str = "defib_host_memory_percent";
+const HOST_CPU: &str = "defib_host_cpu_percent";
+const HEARTBEAT: &str = "defib_heartbeat_timestamp_seconds";
+const BUILD_INFO: &str = "defib_build_info";
+const SIMULATED: &str = "defib_simulator";
+
+/// Histogram bounds in seconds, with their labels: from a cached loopback connection to the longest timeout.
+const DURATION_BUCKETS: [(f64, &str); 12] = [
+    (0.001, "0.001"),
+    (0.0025, "0.0025"),
+    (0.005, "0.005"),
+    (0.01, "0.01"),
+    (0.025, "0.025"),
+    (0.05, "0.05"),
+    (0.1, "0.1"),
+    (0.25, "0.25"),
+    (1.0, "1"),
+    (2.5, "2.5"),
+    (5.0, "5"),
+    (f64::INFINITY, "+Inf"),
+];
+
+/// See [`enable_full_metrics`]. Process-wide, like the recorder.
+static FULL_METRICS: AtomicBool = AtomicBool::new(false);
+
+/// Enables the high-cardinality series for the rest of the process: a latency histogram per probe, outcomes by probe
+/// kind, every limit, and every blocker.
+pub fn enable_full_metrics() {
+    describe_counter!(DURATION_BUCKET, "probes that took at most so many seconds, the dial included");
+    describe_gauge!(DURATION_SUM, "the seconds that all probes took");
+    describe_counter!(DURATION_COUNT, "probes that were timed");
+    describe_gauge!(BLOCKER, "1 while the check blocks the playbook on the node");
+    FULL_METRICS.store(true, Ordering::Relaxed);
+}
+
+fn is_full() -> bool {
+    FULL_METRICS.load(Ordering::Relaxed)
+}
+
+/// Installs the recorder for this process.
+///
+/// # Errors
+/// A recorder is installed already.
+pub fn install_recorder() -> Result<PrometheusHandle, BuildError> {
+    let handle = PrometheusBuilder::new().install_recorder()?;
+    describe_gauge!(
+        PROBE_DURATION,
+        "how long the last answer took, the dial included; NaN: the last probe had no healthy answer"
+    );
+    describe_counter!(PROBE_OUTCOME, "probes by outcome: healthy, unknown, or the failure's name");
+    describe_counter!(SUSPICIONS, "held connections that ended by themselves, each worth a closer look at once");
+    describe_gauge!(CLUSTER_STATE, "1 for the state that the cluster is in: well, unknown, risk, degraded or outage");
+    describe_gauge!(FINDING, "1 while the finding is open");
+    describe_gauge!(INCIDENT, "1 while an incident with this root is open");
+    describe_gauge!(
+        BUDGET_REMAINING,
+        "runs that a playbook still has room for where it ran; NaN while the journal does not answer"
+    );
+    describe_counter!(RUNS, "runs by how they ended");
+    describe_gauge!(JOURNAL_UP, "1 while the journal takes what it is given");
+    describe_gauge!(ROUTE_DIRECT, "1 while people are sent to a node because the VIP is dead");
+    describe_gauge!(ROUTE_READY, "API servers that are ready");
+    defib_clusters::api_fallback::describe_metrics();
+    describe_gauge!(
+        SNAPSHOT_TIMESTAMP,
+        "when the newest snapshot of etcd that is kept was taken; where a schedule is configured"
+    );
+    describe_gauge!(SNAPSHOT_BYTES, "the size of that snapshot");
+    describe_gauge!(HOST_CPU, "how much of its CPU time a hypervisor host uses; NaN: it does not tell");
+    describe_gauge!(HOST_MEMORY, "how much of its memory a hypervisor host uses; NaN: it does not tell");
+    describe_gauge!(HEARTBEAT, "when the loop last went round, for a dead-man alert");
+    describe_gauge!(BUILD_INFO, "1, with the version");
+    gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    Ok(handle)
+}
+
+/// Sets the metric that marks all others as simulated. A daemon does not have this metric.
+pub fn mark_simulated() {
+    describe_gauge!(SIMULATED, "1 where the clusters are a model: a rehearsal, which alerts leave out");
+    gauge!(SIMULATED).set(1.0);
+}
+
+/// Records an engine input event: a probe, or a suspicion between probes.
+pub fn record_event(event: &EngineEvent) {
+    match event {
+        // This probe only reads defib's own memory, so it has no duration and never fails.
+        EngineEvent::Observed(observation) if observation.kind == ProbeKind::SafetyNets => {}
+        EngineEvent::Observed(observation) => record_observation(observation),
+        EngineEvent::ConnectionLost { target, kind } => record_suspicion(target, *kind),
+        _ => {}
+    }
+}
+
+fn record_suspicion(target: &ProbeTarget, kind: ProbeKind) {
+    let cluster = target.cluster().cloned().unwrap_or_default();
+    counter!(SUSPICIONS, "cluster" => cluster, "target" => target.to_string(), "kind" => kind.name()).increment(1);
+}
+
+fn record_observation(observation: &Observation) {
+    let kind = observation.kind.name();
+    let cluster = observation.target.cluster().cloned().unwrap_or_default();
+    let target = observation.target.to_string();
+    let outcome = match &observation.outcome {
+        ProbeOutcome::Healthy(_) => "healthy",
+        ProbeOutcome::Unknown(_) => "unknown",
+        ProbeOutcome::Unhealthy(failure) => failure.name(),
+    };
+    if let ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus { newest: Some(newest), .. })) =
+        &observation.outcome
+    {
+        gauge!(SNAPSHOT_TIMESTAMP, "cluster" => cluster.clone()).set(newest.taken_at.0 as f64 / 1000.0);
+        gauge!(SNAPSHOT_BYTES, "cluster" => cluster.clone()).set(newest.bytes as f64);
+    }
+    if let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = &observation.outcome {
+        for (name, percent) in [(HOST_MEMORY, host.memory_percent()), (HOST_CPU, host.cpu_percent)] {
+            let gauge = gauge!(name, "cluster" => cluster.clone(), "host" => host.name.clone());
+            gauge.set(percent.unwrap_or(f64::NAN));
+        }
+    }
+    let seconds = observation.finished_at.since(observation.sent_at).as_secs_f64();
+    if is_full() && observation.path != ProbePath::Watch {
+        record_latency(&[("cluster", cluster.clone()), ("target", target.clone()), ("kind", kind.to_owned())], seconds);
+    }
+    // A refused connection is fast, but not healthy.
+    let seconds = if matches!(observation.outcome, ProbeOutcome::Healthy(_)) { seconds } else { f64::NAN };
+    // A hypervisor host is probed once for all its nodes, and a cached response has no latency.
+    if observation.kind.spec().scope != ProbeScope::NodesOfHost && observation.path != ProbePath::Watch {
+        gauge!(PROBE_DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(seconds);
+    }
+    // Never both: a sum would count each probe twice.
+    if is_full() {
+        counter!(PROBE_OUTCOME, "cluster" => cluster, "target" => target, "kind" => kind, "outcome" => outcome)
+            .increment(1);
+    } else {
+        counter!(PROBE_OUTCOME, "cluster" => cluster, "target" => target, "outcome" => outcome).increment(1);
+    }
+}
+
+/// Records a histogram as individual series, because a gauge has the histogram's base name.
+fn record_latency(labels: &[(&'static str, String); 3], seconds: f64) {
+    for (upper_bound, le) in DURATION_BUCKETS {
+        let labels: Vec<_> = labels.iter().cloned().chain([("le", le.to_owned())]).collect();
+        counter!(DURATION_BUCKET, &labels).increment(u64::from(seconds <= upper_bound));
+    }
+    gauge!(DURATION_SUM, labels).increment(seconds);
+    counter!(DURATION_COUNT, labels).increment(1);
+}
+
+/// Counts the runs that ended in this batch.
+pub fn record_batch(batch: &JournalBatch) {
+    for record in &batch.records {
+        if let JournalRecord::Run { state, .. } = record {
+            counter!(RUNS, "cluster" => batch.cluster.clone(), "state" => state.to_string()).increment(1);
+        }
+    }
+}
+
+/// Sets the time of the loop's last turn, from Unix milliseconds.
+#[expect(clippy::cast_precision_loss, reason = "a Unix time in milliseconds fits a double exactly for ages")]
+pub fn record_heartbeat(unix_ms: i64) {
+    gauge!(HEARTBEAT).set(unix_ms as f64 / 1000.0);
+}
+
+/// A finding with its scope and class, or a playbook with its node and the check that blocks it.
+type GaugeLabels = (String, String, String);
+
+/// Tracks each cluster's gauges, so that stale ones are reset to 0 and only changed ones are set.
+#[derive(Debug, Default)]
+pub struct ClusterGauges(BTreeMap<ClusterId, PublishedGauges>);
+
+#[derive(Debug, Default)]
+struct PublishedGauges {
+    state: Option<HealthLevel>,
+    findings: BTreeSet<GaugeLabels>,
+    blockers: BTreeSet<GaugeLabels>,
+    /// The roots of the open incidents.
+    roots: BTreeSet<&'static str>,
+    /// The last published limit usage, and whether the journal was available. Without the journal the usage is unknown.
+    limits: Option<(Arc<[LimitUsage]>, bool)>,
+    /// The playbooks that ran, each with its node or cluster.
+    used_budgets: BTreeSet<(String, FindingSubject)>,
+}
+
+impl ClusterGauges {
+    /// Removes the clusters that are no longer watched. Prometheus would keep showing their last values, so each of
+    /// their gauges is set to 0 first.
+    pub fn retain_clusters(&mut self, is_watched: impl Fn(&ClusterId) -> bool) {
+        let removed: Vec<ClusterId> = self.0.keys().filter(|cluster| !is_watched(cluster)).cloned().collect();
+        for cluster in removed {
+            self.update(&cluster, &ClusterStatus { journal_available: true, ..ClusterStatus::default() });
+            for level in HealthLevel::ALL {
+                gauge!(CLUSTER_STATE, "cluster" => cluster.clone(), "state" => level.name()).set(0.0);
+            }
+            self.0.remove(&cluster);
+        }
+    }
+
+    /// Updates the metrics of a cluster. Returns whether its state changed.
+    pub fn update(&mut self, cluster: &ClusterId, status: &ClusterStatus) -> bool {
+        let published = self.0.entry(cluster.clone()).or_default();
+        let state = HealthLevel::from_status(status);
+        let changed = published.state.replace(state) != Some(state);
+        if changed {
+            // Prometheus's `increase` needs a first value to count from.
+            for end in RunOutcome::ALL {
+                counter!(RUNS, "cluster" => cluster.clone(), "state" => end.to_string()).increment(0);
+            }
+            for level in HealthLevel::ALL {
+                let value = if level == state { 1.0 } else { 0.0 };
+                gauge!(CLUSTER_STATE, "cluster" => cluster.clone(), "state" => level.name()).set(value);
+            }
+        }
+        gauge!(JOURNAL_UP, "cluster" => cluster.clone()).set(if status.journal_available { 1.0 } else { 0.0 });
+        gauge!(ROUTE_DIRECT, "cluster" => cluster.clone()).set(if status.route.direct { 1.0 } else { 0.0 });
+        let ready = u32::try_from(status.route.ready.len()).unwrap_or(u32::MAX);
+        gauge!(ROUTE_READY, "cluster" => cluster.clone()).set(f64::from(ready));
+        let is_unchanged = |(limits, known): &(Arc<[LimitUsage]>, bool)| {
+            Arc::ptr_eq(limits, &status.limits) && *known == status.journal_available
+        };
+        if !published.limits.as_ref().is_some_and(is_unchanged) {
+            update_budgets(cluster, status, &mut published.used_budgets);
+            published.limits = Some((Arc::clone(&status.limits), status.journal_available));
+        }
+        let findings = status.findings.iter().map(|finding| {
+            (finding.key.rule.to_owned(), finding.key.subject.to_string(), finding.class.name().to_owned())
+        });
+        sync_gauges(&mut published.findings, findings.collect(), |(finding, scope, class), value| {
+            let [finding, scope, class] = [finding, scope, class].map(String::clone);
+            gauge!(FINDING, "cluster" => cluster.clone(), "finding" => finding, "scope" => scope, "class" => class)
+                .set(value);
+        });
+        let roots = status.incidents.iter().map(|incident| incident.root.rule).collect();
+        sync_gauges(&mut published.roots, roots, |root, value| {
+            gauge!(INCIDENT, "cluster" => cluster.clone(), "root" => *root).set(value);
+        });
+        if is_full() {
+            update_blockers(cluster, status, &mut published.blockers);
+        }
+        changed
+    }
+}
+
+/// Publishes which check blocks which playbook on which node.
+fn update_blockers(cluster: &ClusterId, status: &ClusterStatus, published: &mut BTreeSet<GaugeLabels>) {
+    let blockers = status.decisions.iter().flat_map(|decision| {
+        decision
+            .check_results
+            .blockers
+            .iter()
+            .map(|blocker| (decision.playbook.clone(), decision.node.clone(), blocker.check.to_owned()))
+    });
+    sync_gauges(published, blockers.collect(), |(playbook, node, check), value| {
+        let [playbook, node, check] = [playbook, node, check].map(String::clone);
+        gauge!(BLOCKER, "cluster" => cluster.clone(), "playbook" => playbook, "node" => node, "check" => check)
+            .set(value);
+    });
+}
+
+/// Publishes the remaining budget wherever a playbook ran. The untouched budgets are published only with
+/// [`enable_full_metrics`].
+fn update_budgets(cluster: &ClusterId, status: &ClusterStatus, used_budgets: &mut BTreeSet<(String, FindingSubject)>) {
+    let used = status.limits.iter().filter(|limit| limit.used > 0 || limit.exhausted || is_full());
+    used_budgets.extend(used.map(|limit| (limit.playbook.clone(), limit.subject.clone())));
+    for limit in status.limits.iter() {
+        if !used_budgets.contains(&(limit.playbook.clone(), limit.subject.clone())) {
+            continue;
+        }
+        let labels =
+            [("cluster", cluster.clone()), ("playbook", limit.playbook.clone()), ("scope", limit.subject.to_string())];
+        // Without a journal, the use is unknown, so there is no value.
+        let remaining = if status.journal_available { f64::from(limit.remaining()) } else { f64::NAN };
+        gauge!(BUDGET_REMAINING, &labels).set(remaining);
+    }
+}
+
+/// Sets the gauges that appeared to 1, and those that disappeared to 0.
+fn sync_gauges<T: Ord>(published: &mut BTreeSet<T>, current: BTreeSet<T>, set: impl Fn(&T, f64)) {
+    published.difference(&current).for_each(|labels| set(labels, 0.0));
+    current.difference(published).for_each(|labels| set(labels, 1.0));
+    *published = current;
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::finding::{FindingKey, FindingSubject};
+    use defib_engine::incident::Incident;
+    use defib_engine::record::IncidentState;
+    use defib_engine::time::MonotonicTime;
+
+    use super::*;
+
+    #[test]
+    fn incident_gauge_is_set_by_root_while_open() {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        let incident = |rule, node: &str| Incident {
+            id: "I-1".to_owned(),
+            opened_at: MonotonicTime(0),
+            root: FindingKey { rule, subject: FindingSubject::Node(node.to_owned()) },
+            findings: BTreeSet::new(),
+            state: IncidentState::Open,
+            open_count: 1,
+            first_opened_at: MonotonicTime(0),
+        };
+        let mut gauges = ClusterGauges::default();
+        let mut incident_lines = |incidents| {
+            let status = ClusterStatus { incidents, ..ClusterStatus::default() };
+            metrics::with_local_recorder(&recorder, || gauges.update(&"prod".to_owned(), &status));
+            let text = recorder.handle().render();
+            let mut lines: Vec<String> =
+                text.lines().filter(|line| line.starts_with("defib_incident{")).map(str::to_owned).collect();
+            lines.sort_unstable();
+            lines
+        };
+        let line = |root: &str, value: u8| format!("defib_incident{{cluster=\"prod\",root=\"{root}\"}} {value}");
+        assert_eq!(incident_lines(vec![]), [""; 0]);
+        let both = vec![incident("host-starved", "cp1"), incident("machine-frozen", "cp3")];
+        assert_eq!(incident_lines(both), [line("host-starved", 1), line("machine-frozen", 1)]);
+        // Another incident with the same root is still open.
+        assert_eq!(
+            incident_lines(vec![incident("machine-frozen", "cp2")]),
+            [line("host-starved", 0), line("machine-frozen", 1)]
+        );
+    }
+}

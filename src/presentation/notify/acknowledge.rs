@@ -1,0 +1,188 @@
+//! Acknowledgements ("I have seen it"): an operator acknowledges an outage, and its reminders stop.
+//!
+//! Notifications about an outage carry a *ticket*: a secret that is valid until the outage ends or turns critical. The
+//! ticket comes back through a link (`web::ack`), or through ntfy's acknowledgement topic, which this module reads. The
+//! hub records who acknowledged first. The thread then reports that, and the journal stores it with the notification. A
+//! ticket grants nothing else.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use defib_config::ReceiverConfig;
+use defib_formats::sanitize::escape_invisible;
+use defib_journal::NoticeBody;
+use ring::hmac::{HMAC_SHA256, Key, sign};
+use ring::rand::SystemRandom;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+use unicode_segmentation::UnicodeSegmentation;
+
+use super::SendError;
+use super::receiver::ack_topic_request;
+use crate::hub::StatusHub;
+
+/// The text of the button and of the link.
+pub const ACK_LABEL: &str = "I have seen it";
+/// The link's path, before the ticket.
+pub const ACK_PATH: &str = "/seen/";
+const TICKET_BYTES: usize = 12;
+/// Maximum number of tickets in a grouped notification. Clusters that fail together share one.
+const MAX_TICKETS: usize = 16;
+const MAX_NAME_CHARS: usize = 32;
+/// How often the listener checks for an open ticket.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// First delay before resubscribing. ntfy allows one request per 5 s, and notifications count too.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
+
+/// Returns a new ticket, or an empty string if the system RNG fails. Notifications that `merge` groups get the same
+/// ticket.
+pub(super) fn new_ticket(at_ms: i64, summary: &str) -> String {
+    static SECRET: OnceLock<Option<Key>> = OnceLock::new();
+    let secret = SECRET.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).ok());
+    let Some(key) = secret else { return String::new() };
+    let signature = sign(key, format!("{at_ms} {summary}").as_bytes());
+    super::to_hex(&signature.as_ref()[..TICKET_BYTES])
+}
+
+/// Joins the tickets of these notifications into one string, which [`StatusHub::acknowledge`] splits again.
+pub(super) fn join_tickets(notices: &[NoticeBody]) -> String {
+    let tickets: BTreeSet<&str> = notices.iter().filter_map(open_ticket).collect();
+    Vec::from_iter(tickets.into_iter().take(MAX_TICKETS)).join("-")
+}
+
+/// Returns the notification's ticket, if its outage can still be acknowledged.
+pub(super) fn open_ticket(notice: &NoticeBody) -> Option<&str> {
+    let is_open = !notice.ends_thread() && notice.ack.is_none() && !notice.ack_token.is_empty();
+    if is_open { Some(notice.ack_token.as_str()) } else { None }
+}
+
+/// Returns the acknowledgement link, if a reverse proxy for the dashboard is configured.
+pub(super) fn ack_link(receiver: &ReceiverConfig, notice: &NoticeBody) -> Option<String> {
+    Some(format!("https://{}{ACK_PATH}{}", receiver.proxy_host.as_ref()?, open_ticket(notice)?))
+}
+
+/// Strips possible mentions, links and markup from a user-supplied name. `None` if nothing is left.
+pub fn sanitize_name(input: &str) -> Option<String> {
+    let is_letter = |ch: char| ch.is_alphanumeric() || "-'’".contains(ch);
+    let is_visible_mark =
+        |mark: &char| !mark.is_ascii() && escape_invisible(mark.encode_utf8(&mut [0; 4])).starts_with(*mark);
+    let mut letters = String::new();
+    // A letter keeps its combining marks, such as an accent or a virama.
+    for grapheme in input.graphemes(true) {
+        let mut chars = grapheme.chars();
+        match chars.next() {
+            Some(first) if is_letter(first) => {
+                letters.push(first);
+                letters.extend(chars.filter(is_visible_mark));
+            }
+            _ => letters.push(' '),
+        }
+    }
+    let words: Vec<&str> = letters.split_whitespace().collect();
+    let name: String = escape_invisible(&words.join(" ")).chars().take(MAX_NAME_CHARS).collect();
+    if name.is_empty() { None } else { Some(name.trim_end().to_owned()) }
+}
+
+/// A line of ntfy's stream: <https://docs.ntfy.sh/subscribe/api/#json-message-format>.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NtfyEvent {
+    id: String,
+    event: String,
+    /// What the button published: the ticket, and optionally a name.
+    message: String,
+}
+
+/// Subscribes to a receiver's acknowledgement topic whenever an outage is unacknowledged. Runs until dropped.
+pub(super) async fn listen_for_acks(receiver: ReceiverConfig, hub: Arc<StatusHub>) {
+    let wait_until = async |open: bool| {
+        while hub.has_unacknowledged_outage() != open {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    // ntfy caches messages for twelve hours, so a button press also counts while defib was not running.
+    let mut since = "all".to_owned();
+    loop {
+        wait_until(true).await;
+        tokio::select! {
+            () = wait_until(false) => {}
+            () = subscribe(&receiver, &hub, &mut since) => {}
+        }
+    }
+}
+
+/// Subscribes in a loop, with backoff. `since` is the ID of the newest message.
+async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut String) {
+    let mut backoff = INITIAL_BACKOFF;
+    loop {
+        let start = Instant::now();
+        let query = format!("since={since}");
+        let on_line = |line: &[u8]| {
+            let line: NtfyEvent = serde_json::from_slice(line).unwrap_or_default();
+            if line.event == "message"
+                && line.id.len() <= 64
+                && line.id.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            {
+                let (tickets, sender) = line.message.split_once(' ').unwrap_or((&line.message, ""));
+                hub.acknowledge(
+                    tickets,
+                    &sanitize_name(sender).unwrap_or_else(|| format!("somebody at {}", receiver.name)),
+                );
+                *since = line.id;
+            }
+        };
+        let result = stream_topic(receiver, query, on_line).await;
+        if start.elapsed() > MAX_BACKOFF {
+            backoff = INITIAL_BACKOFF;
+        }
+        if backoff == INITIAL_BACKOFF
+            && let Err(error) = &result
+        {
+            tracing::warn!(to = receiver.name, %error, "the topic of `seen-url-file` cannot be read: its button does nothing");
+        }
+        sleep(backoff.max(result.err().map_or(Duration::ZERO, |error| error.retry_after()))).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
+    }
+}
+
+async fn stream_topic(receiver: &ReceiverConfig, query: String, on_line: impl FnMut(&[u8])) -> Result<(), SendError> {
+    let (endpoint, mut request) = ack_topic_request(receiver).await?;
+    request.query = query;
+    endpoint.stream_lines(request, on_line).await
+}
+
+/// Reads a receiver's acknowledgement topic once.
+///
+/// # Errors
+/// The reason why defib would not notice a button press.
+pub async fn test_ack_topic(receiver: &ReceiverConfig) -> Result<(), SendError> {
+    let mut unexpected = false;
+    let on_line = |line: &[u8]| unexpected |= serde_json::from_slice::<NtfyEvent>(line).is_err();
+    stream_topic(receiver, "poll=1&since=1m".to_owned(), on_line).await?;
+    let cause = super::ResponseError::UnexpectedBody(receiver.kind);
+    if unexpected { Err(SendError::Unconfirmed { cause, body: String::new() }) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sanitized_name_has_only_words() {
+        assert_eq!(sanitize_name("  Zoë O'Neil-Li\n").as_deref(), Some("Zoë O'Neil-Li"));
+        assert_eq!(sanitize_name("<!channel> @all https://a.example").as_deref(), Some("channel all https a example"));
+        assert_eq!(sanitize_name(&"x".repeat(5_000)).map(|name| name.len()), Some(MAX_NAME_CHARS));
+        assert_eq!(sanitize_name("@ \u{202e}"), None);
+    }
+
+    #[test]
+    fn a_name_keeps_its_combining_marks() {
+        for given in ["श्रीनिवास", "Jose\u{301} O’Neil", "สมศักดิ์", "செந்தில்"]
+        {
+            assert_eq!(sanitize_name(given).as_deref(), Some(given));
+        }
+        assert_eq!(sanitize_name("a\u{200c}b @\u{301}c \u{d4e}@d").as_deref(), Some("ab c \u{d4e}d"));
+    }
+}

@@ -1,0 +1,79 @@
+//! Alertmanager API v2 receiver: an outage is a firing alert until the cluster recovers.
+//!
+//! An alert expires unless it is sent again, so defib sends it every minute. Alertmanager identifies an alert by its
+//! labels, and the severity is one of them. So there are two alerts, and one of them is always resolved.
+//! Once the alert is critical, it stays so until the outage is over.
+
+use std::time::Duration;
+
+use defib_engine::time::UnixMs;
+use defib_journal::{NoticeBody, NoticeEvent};
+use defib_system::wall_clock::format_date_time;
+use serde_json::json;
+
+use super::http::ReceiverRequest;
+
+pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(60);
+/// An alert expires after this time unless defib resends it.
+const ALERT_TTL: Duration = Duration::from_secs(5 * 60);
+/// Alertmanager ignores an `endsAt` in its own future, and its clock may be behind.
+const RESOLVE_BACKDATE: Duration = Duration::from_secs(30);
+
+const ALERTS_PATH: &str = "/api/v2/alerts";
+
+/// Strips the API path from `address`: [`build_request`] appends the path, and users often configure it too.
+pub(super) fn base_url(address: &str) -> String {
+    let (url, query) = address.split_at(address.find('?').unwrap_or(address.len()));
+    let url = url.trim_end_matches('/');
+    let stripped = [ALERTS_PATH, "/api/v2"].into_iter().find_map(|path| url.strip_suffix(path));
+    format!("{}{query}", stripped.unwrap_or(url))
+}
+
+pub(super) fn build_request(notice: &NoticeBody, now: UnixMs) -> ReceiverRequest {
+    // Messages from older journals lack `critical`.
+    let critical = notice.critical || notice.is_outage() || notice.event == NoticeEvent::NeedsOperator;
+    let starts_at = UnixMs(notice.since_ms.min(now.0));
+    let alert = |severity: &str, firing: bool| {
+        let ends_at = match notice.event {
+            _ if !firing => now.before(RESOLVE_BACKDATE),
+            NoticeEvent::Recovered => now.before(RESOLVE_BACKDATE),
+            NoticeEvent::Test => now.after(RESEND_INTERVAL),
+            _ => now.after(ALERT_TTL),
+        };
+        json!({
+            "labels": {
+                "alertname": "ControlPlane",
+                "cluster": notice.original_cluster(),
+                "incident": notice.thread,
+                "severity": severity,
+            },
+            "annotations": { "summary": notice.title, "description": notice.text },
+            "startsAt": format_date_time(starts_at.min(ends_at).0),
+            "endsAt": format_date_time(ends_at.0),
+        })
+    };
+    let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
+    ReceiverRequest { path: ALERTS_PATH, ..ReceiverRequest::json(&alerts) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn later_notification_keeps_critical_alert_firing() {
+        let now = UnixMs(1_800_000_000_000);
+        let firing = |event, critical| {
+            let notice = NoticeBody { event, critical, state: "degraded".to_owned(), ..NoticeBody::default() };
+            let alerts: Vec<Value> = serde_json::from_str(&build_request(&notice, now).body).unwrap();
+            let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_date_time(now.0)));
+            firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(firing(NoticeEvent::Degraded, false), ["warning"]);
+        assert_eq!(firing(NoticeEvent::NeedsOperator, false), ["critical"]);
+        assert_eq!(firing(NoticeEvent::Reminder, true), ["critical"]);
+        assert_eq!(firing(NoticeEvent::Recovered, true), [""; 0]);
+    }
+}

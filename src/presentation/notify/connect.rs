@@ -1,0 +1,229 @@
+//! Opens the TCP connection to a receiver: directly, or through the proxy that `HTTPS_PROXY` names.
+//!
+//! Only receivers use the proxy. Probes must reach a cluster directly, and have shorter timeouts meant for a LAN.
+
+use std::future::ready;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use defib_clusters::client::ProbeError;
+use defib_clusters::client::dns::resolve_host;
+use defib_clusters::client::failure::probe_error_from_io;
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_formats::sanitize::format_error_chain;
+use hyper::Uri;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tower::{ServiceExt, service_fn};
+
+use super::SendError;
+
+/// Long enough to survive several lost packets.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+/// The next address of a name is tried after this time, while earlier attempts go on (RFC 8305).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Timeout for a DNS lookup after the proxy has failed. Behind a proxy, DNS may not respond.
+const LOCAL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The values of `HTTPS_PROXY` and `NO_PROXY`.
+#[derive(Default)]
+pub(super) struct ProxySettings {
+    https_proxy: String,
+    no_proxy: String,
+}
+
+impl ProxySettings {
+    pub(super) fn from_env() -> ProxySettings {
+        let variable = |name: &str| {
+            let values = [name.to_owned(), name.to_ascii_lowercase()].map(|name| std::env::var(name).ok());
+            values.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
+        };
+        ProxySettings { https_proxy: variable("HTTPS_PROXY"), no_proxy: variable("NO_PROXY") }
+    }
+
+    /// Returns the proxy for `target`, or `None` for a direct connection.
+    pub(super) fn proxy_for(&self, target: &Uri) -> Option<Intercept> {
+        if self.applies_to(target) { match_proxy(&self.https_proxy, "", target) } else { None }
+    }
+
+    /// Whether this address should be reached through a proxy that defib cannot use, such as a SOCKS proxy.
+    pub(super) fn is_unsupported_for(&self, target: &Uri) -> bool {
+        self.applies_to(target) && self.proxy_for(target).is_none()
+    }
+
+    fn applies_to(&self, target: &Uri) -> bool {
+        let host = bare_host(target);
+        let is_local = host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_loopback);
+        // `Matcher` applies `*` only to names, and does not tell an exempt host from a proxy that it cannot parse.
+        let is_exempt = self.no_proxy.split(',').any(|entry| entry.trim() == "*")
+            || match_proxy("http://proxy", &self.no_proxy, target).is_none();
+        !(self.https_proxy.is_empty() || is_local || is_exempt)
+    }
+}
+
+fn match_proxy(https_proxy: &str, no_proxy: &str, target: &Uri) -> Option<Intercept> {
+    let proxy = Matcher::builder().https(https_proxy).no(no_proxy).build().intercept(target)?;
+    if proxy.uri().scheme_str() == Some("http") { Some(proxy) } else { None }
+}
+
+fn is_loopback(address: IpAddr) -> bool {
+    address.to_canonical().is_loopback() || address.is_unspecified()
+}
+
+/// The host without the brackets of an IPv6 address.
+pub(super) fn bare_host(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) -> Result<TcpStream, SendError> {
+    let lookup = resolve_host(bare_host(target), port);
+    let resolved = match proxy {
+        None => lookup.await.map_err(|_| SendError::DnsFailure)?,
+        Some(proxy) => match open_tunnel(proxy, target).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => {
+                // A proxy cannot reach a name that resolves to this host's loopback address.
+                match timeout(LOCAL_LOOKUP_TIMEOUT, lookup).await {
+                    Ok(Ok(resolved)) if resolved.iter().all(|address| is_loopback(address.ip())) => resolved,
+                    _ => return Err(error),
+                }
+            }
+        },
+    };
+    Ok(dial(resolved).await?)
+}
+
+/// Opens a `CONNECT` tunnel through the proxy, which resolves the target's name.
+async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError> {
+    let resolved = resolve_host(bare_host(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
+    let resolved = resolved.map_err(|_| SendError::Proxy("its name is not found".to_owned()))?;
+    let mut stream = Some(dial(resolved).await.map_err(|error| SendError::Proxy(error.to_string()))?);
+    let connector =
+        service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or(io::Error::from(ErrorKind::NotConnected))));
+    let mut connect_tunnel = Tunnel::new(proxy.uri().clone(), connector);
+    if let Some(credentials) = proxy.basic_auth() {
+        connect_tunnel = connect_tunnel.with_auth(credentials.clone());
+    }
+    // hyper-util does not export the type of this error.
+    connect_tunnel
+        .oneshot(target.clone())
+        .await
+        .map(TokioIo::into_inner)
+        .map_err(|error| SendError::Proxy(format_error_chain(&error)))
+}
+
+/// Connects to the address that answers first.
+async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, ProbeError> {
+    let mut attempts = JoinSet::new();
+    for (index, address) in (0..).zip(addresses) {
+        attempts.spawn(async move {
+            sleep(ATTEMPT_DELAY * index).await;
+            TcpStream::connect(address).await
+        });
+    }
+    let first_success = async {
+        let mut last_error = ProbeError::from(ProbeFailure::Unreachable);
+        while let Some(Ok(attempt)) = attempts.join_next().await {
+            match attempt {
+                Ok(stream) => {
+                    // A failure to set this option only makes the request slower.
+                    let _ = stream.set_nodelay(true);
+                    return Ok(stream);
+                }
+                Err(error) => last_error = probe_error_from_io(&error, TimeoutStage::Connect),
+            }
+        }
+        Err(last_error)
+    };
+    timeout(CONNECT_TIMEOUT, first_success)
+        .await
+        .unwrap_or_else(|_| Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+    use crate::testing::LoopbackServer;
+
+    fn settings(https_proxy: &str, no_proxy: &str) -> ProxySettings {
+        ProxySettings { https_proxy: https_proxy.to_owned(), no_proxy: no_proxy.to_owned() }
+    }
+
+    #[test]
+    fn proxies_https_except_loopback_and_no_proxy() {
+        for (target, no_proxy, expected) in [
+            ("https://ntfy.example/topic", "", true),
+            ("https://192.0.2.1", "example,198.51.100.0/24", true),
+            ("http://ntfy.example", "", false),
+            ("https://ntfy.example", "other, .example", false),
+            ("https://192.0.2.1:9093", "192.0.2.0/24", false),
+            ("https://192.0.2.1", "*", false),
+            ("https://127.0.0.2", "", false),
+            ("https://[::1]:8443", "", false),
+            ("https://LOCALHOST", "", false),
+        ] {
+            let settings = settings("proxy.example:3128", no_proxy);
+            let uri = target.parse().unwrap();
+            assert_eq!(settings.proxy_for(&uri).is_some(), expected, "{target} with {no_proxy}");
+            assert!(!settings.is_unsupported_for(&uri), "{target} with {no_proxy}");
+        }
+        let uri = "https://ntfy.example".parse().unwrap();
+        for proxy in ["socks5://proxy.example", "https://proxy.example", "not an address"] {
+            assert!(settings(proxy, "").proxy_for(&uri).is_none() && settings(proxy, "").is_unsupported_for(&uri));
+        }
+        assert!(!ProxySettings::default().is_unsupported_for(&uri));
+    }
+
+    #[tokio::test]
+    async fn reports_proxy_refusal_and_falls_back_for_loopback_names() {
+        let server = LoopbackServer::tcp(|mut stream| async move {
+            let _ = stream.read(&mut [0; 4_096]).await;
+            let _ = stream.write_all(b"HTTP/1.1 407 Who\r\n\r\n").await;
+        });
+        let server = server.await;
+        let receiver = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = receiver.local_addr().unwrap().port();
+        // The resolver reads this as 127.0.0.1, without DNS.
+        let target = format!("https://127.1:{port}").parse().unwrap();
+        let proxy = settings(&format!("http://kim:s3cret@{}", server.address), "").proxy_for(&target).unwrap();
+        let error = open_tunnel(&proxy, &target).await.unwrap_err().to_string();
+        assert!(error.contains("HTTPS_PROXY") && error.contains("authorization required"), "{error}");
+        assert!(!error.contains("s3cret"), "{error}");
+        assert_eq!(connect(&target, port, Some(&proxy)).await.unwrap().peer_addr().unwrap().port(), port);
+    }
+
+    /// A listener with a full queue, which drops further attempts to connect, and the connection that fills it.
+    async fn congested_listener() -> (TcpListener, TcpStream) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let queued = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        (listener, queued)
+    }
+
+    #[tokio::test]
+    async fn connect_timeout_exceeds_lan_timeout() {
+        let (listener, _queued) = congested_listener().await;
+        let mut dialing = std::pin::pin!(dial(vec![listener.local_addr().unwrap()]));
+        assert!(timeout(Duration::from_millis(1_700), &mut dialing).await.is_err(), "it is still trying");
+        listener.accept().await.unwrap();
+        dialing.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn unresponsive_addresses_do_not_exhaust_timeout() {
+        let (unresponsive, _queued) = congested_listener().await;
+        let open = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let unresponsive = unresponsive.local_addr().unwrap();
+        let open = open.local_addr().unwrap();
+        assert_eq!(dial(vec![unresponsive, unresponsive, open]).await.unwrap().peer_addr().unwrap(), open);
+    }
+}

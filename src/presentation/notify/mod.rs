@@ -1,0 +1,217 @@
+//! Sends notifications about events that operators should know of, and a heartbeat otherwise.
+//!
+//! - Every message is a [`NoticeBody`]. Its text is the headline of `defib status` (`text`).
+//! - `thread` decides which message is due, as a pure function of the earlier messages, the state, and the time.
+//! - Earlier messages are read from the journal, and events from its replay (`history`).
+//! - A restart therefore neither repeats a message nor forgets an outage.
+//! - `outbox` writes a message to the journal, sends it to every receiver, and records each delivery.
+//! - Delivery is at least once: after a crash the rest is resent with the same key, which identifies duplicates.
+//! - Identical messages about several clusters are merged into one (`merge`).
+//! - Each receiver type is one function from a message to a request, in its own file.
+//! - `http` sends all requests, and `response` decides whether the message was accepted.
+//! - `heartbeat` feeds a dead man's switch. It is sent only while the main loop and the journal work.
+//! - All of this runs on its own thread and reads from the hub. The main loop never waits for it.
+//! - Addresses and secrets are stored in files. They are read when needed, and never displayed.
+//! - An operator can acknowledge an outage (`acknowledge`). That stops the reminders, and is itself a message.
+//! - A thread and its alerts continue when their cluster is renamed, and end when it is no longer watched.
+
+pub mod acknowledge;
+mod alertmanager;
+mod command;
+mod connect;
+mod discord;
+mod heartbeat;
+mod http;
+mod merge;
+mod ntfy;
+mod outbox;
+mod pagerduty;
+mod receiver;
+mod response;
+mod slack;
+mod teams;
+mod telegram;
+mod text;
+pub mod thread;
+mod webhook;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use defib_config::{ReceiverConfig, ReceiverKind};
+use defib_engine::time::ClockReading;
+use defib_journal::{Journal, JournalReader, NoticeBody, NoticeEvent, RecordBody, RecordRow};
+use outbox::{NotificationOutbox, append_records};
+pub use receiver::{
+    SendError, send_notification, validate_ack_topic, validate_ca_file, validate_program, validate_proxy, validate_url,
+};
+pub use response::ResponseError;
+use thread::{NotificationThread, to_monotonic};
+use tokio::sync::watch;
+
+use crate::api::{HealthLevel, WatchedCluster};
+use crate::history::{JournalHistory, RecordStamp};
+use crate::hub::StatusHub;
+
+/// How often the clusters' states are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The journal row kinds for earlier messages, renames, and events that may need a message.
+const JOURNAL_ROW_KINDS: [&str; 7] = ["notice", "delivered", "heirs", "outcome", "run", "harm", "incident"];
+/// Maximum number of rows read at startup.
+const MAX_ROWS: usize = 10_000;
+
+/// The receivers of the current configuration, and of every later one.
+pub type ReceiversWatch = watch::Receiver<Vec<ReceiverConfig>>;
+
+/// Sends notifications about the hub's state until the future is dropped. `journal_dir` is the journal directory. A
+/// configuration change restarts only the affected receivers.
+pub async fn run(mut receivers: ReceiversWatch, hub: Arc<StatusHub>, journal: Weak<Journal>, journal_dir: PathBuf) {
+    let heartbeats = heartbeat::run_heartbeats(receivers.clone(), &hub, &journal);
+    let messages = async {
+        while receivers.wait_for(|configured| configured.iter().any(accepts_messages)).await.is_ok() {
+            send_notifications(&mut receivers, &hub, &journal, &journal_dir).await;
+        }
+    };
+    tokio::join!(heartbeats, messages);
+}
+
+fn accepts_messages(receiver: &ReceiverConfig) -> bool {
+    receiver.kind != ReceiverKind::Heartbeat
+}
+
+/// Sends messages for as long as any configured receiver accepts them.
+async fn send_notifications(
+    receivers: &mut ReceiversWatch,
+    hub: &Arc<StatusHub>,
+    journal: &Weak<Journal>,
+    journal_dir: &Path,
+) {
+    // Everything up to now is read from the journal, together with the messages about it.
+    let mut last_revision = hub.revision("");
+    let journal_rows = load_rows(journal, journal_dir).await;
+    let now = hub.clock().now();
+    let mut threads = NotificationThreads::default();
+    journal_rows.iter().for_each(|row| threads.apply_row(row.into(), &row.cluster, &row.body, now));
+    let mut due = threads.close_unwatched(&watched_names(hub), now);
+    let mut outbox = NotificationOutbox::new(journal, hub.clock());
+    let mut journal_rows = Some(journal_rows);
+    loop {
+        // A reload publishes its renames before it changes the receivers, so the records below include them.
+        let changed = journal_rows.is_some() || receivers.has_changed().unwrap_or(false);
+        let now = hub.clock().now();
+        for (revision, record) in hub.records_after(last_revision) {
+            last_revision = revision;
+            threads.apply_row(RecordStamp { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
+            if let RecordBody::Reload(reload) = &record.body {
+                due.extend(threads.close_unwatched(&reload.watched, now));
+            }
+        }
+        let threads = &mut threads.by_cluster;
+        if changed {
+            let configured: Vec<ReceiverConfig> =
+                receivers.borrow_and_update().iter().filter(|receiver| accepts_messages(receiver)).cloned().collect();
+            if configured.is_empty() {
+                return hub.set_open_outages(&[]);
+            }
+            let open = open_notices(hub, threads);
+            hub.set_open_outages(&open);
+            outbox.stop_changed(&configured, watched_names(hub));
+            let journal_rows = if let Some(journal_rows) = journal_rows.take() {
+                journal_rows
+            } else {
+                load_rows(journal, journal_dir).await
+            };
+            outbox.start_missing(&configured, &journal_rows, &open, hub).await;
+        }
+        due.extend(due_notices(hub, threads, now, &[]));
+        if !due.is_empty() {
+            let merge_events: Vec<NoticeEvent> = due.iter().map(|notice| notice.event).collect();
+            due.extend(due_notices(hub, threads, now, &merge_events));
+            hub.set_open_outages(&open_notices(hub, threads));
+        }
+        outbox.enqueue(std::mem::take(&mut due)).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The thread of each cluster, by its current name.
+#[derive(Default)]
+struct NotificationThreads {
+    by_cluster: BTreeMap<String, NotificationThread>,
+    history: JournalHistory,
+}
+
+impl NotificationThreads {
+    /// Applies the next row of the journal.
+    fn apply_row(&mut self, row: RecordStamp, cluster: &str, body: &RecordBody, now: ClockReading) {
+        if let RecordBody::Successors(successors) = body {
+            successors.rename_keys(&mut self.history.clusters);
+            successors.rename_keys(&mut self.by_cluster);
+            for name in successors.renamed.values() {
+                self.by_cluster.entry(name.clone()).or_default().rename(name);
+            }
+            return;
+        }
+        let event = self.history.apply_and_prune(row, cluster, body);
+        let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
+        thread.apply_record(body, event, to_monotonic(row.at_ms, now), to_monotonic(now.wall.0, now));
+    }
+
+    /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.
+    fn close_unwatched(&mut self, watched: &[String], now: ClockReading) -> Vec<NoticeBody> {
+        let unwatched = self.by_cluster.iter_mut().filter(|(name, _)| !watched.contains(name));
+        unwatched.filter_map(|(_, thread)| thread.close(now)).collect()
+    }
+}
+
+fn watched_names(hub: &StatusHub) -> Vec<String> {
+    hub.settings().clusters.iter().map(|cluster| cluster.name.clone()).collect()
+}
+
+/// Returns the latest notice of each watched cluster with an open outage.
+fn open_notices(hub: &StatusHub, threads: &BTreeMap<String, NotificationThread>) -> Vec<NoticeBody> {
+    hub.settings().clusters.iter().filter_map(|cluster| threads.get(&cluster.name)?.open_notice().cloned()).collect()
+}
+
+/// Returns the notices that are due now, and those that are due soon for one of the events in `merge_events`.
+fn due_notices(
+    hub: &StatusHub,
+    threads: &mut BTreeMap<String, NotificationThread>,
+    now: ClockReading,
+    merge_events: &[NoticeEvent],
+) -> Vec<NoticeBody> {
+    let due = |cluster: &WatchedCluster| {
+        let thread = threads.entry(cluster.name.clone()).or_default();
+        let level =
+            hub.latest(&cluster.name).1.map_or(HealthLevel::Unknown, |status| HealthLevel::from_status(&status));
+        let is_idle = thread.is_idle(level) && hub.loop_lag() <= POLL_INTERVAL * 10;
+        if is_idle { None } else { thread.poll_notice(&hub.state(cluster), now, merge_events) }
+    };
+    hub.settings().clusters.iter().filter_map(due).collect()
+}
+
+/// Flushes pending journal writes and reads the rows.
+async fn load_rows(journal: &Weak<Journal>, journal_dir: &Path) -> Vec<RecordRow> {
+    append_records(journal, Vec::new()).await;
+    let journal_dir = journal_dir.to_owned();
+    tokio::task::spawn_blocking(move || read_rows(&journal_dir)).await.unwrap_or_default()
+}
+
+/// Reads the rows on disk, oldest first. Returns an empty list if the journal cannot be read.
+fn read_rows(journal_dir: &Path) -> Vec<RecordRow> {
+    let result =
+        JournalReader::open(journal_dir).and_then(|reader| reader.recent_records(MAX_ROWS, None, &JOURNAL_ROW_KINDS));
+    match result {
+        Ok(page) => page.rows.into_iter().rev().collect(),
+        Err(error) => {
+            tracing::warn!(%error, "what people were told before is not known");
+            Vec::new()
+        }
+    }
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

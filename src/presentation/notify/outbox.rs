@@ -1,0 +1,279 @@
+//! Writes notifications to the journal, then retries each receiver until it accepts them.
+//!
+//! A notification is journaled before it is sent, and the journal records each receiver's progress. A process killed at
+//! any moment therefore loses nothing: the next process sends the rest, with the same keys. Each receiver has its own
+//! task and bounded queue, and gets its notifications in order.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use defib_config::{ReceiverConfig, ReceiverKind};
+use defib_engine::time::UnixMs;
+use defib_journal::{DeliveredBody, Journal, NewRecord, NoticeBody, RecordBody, RecordRow, WriteBatch};
+use defib_system::clock::Clock;
+use defib_system::subsystem_health;
+use defib_system::subsystem_health::SubsystemHealthReporter;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::alertmanager::RESEND_INTERVAL;
+use super::receiver::{SendError, send_notification};
+use super::response::ResponseError;
+use super::{acknowledge, merge};
+use crate::hub::StatusHub;
+
+/// Maximum number of queued notifications per receiver. Further ones are dropped.
+const QUEUE_CAPACITY: usize = 1024;
+/// Timeout for the journal write. After it, the notification is sent unsaved rather than not at all.
+const JOURNAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// First retry delay. It doubles after each failure.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
+/// A notification is abandoned after this many unexpected responses. Each attempt may have delivered a copy.
+const MAX_UNEXPECTED_RESPONSES: u32 = 3;
+/// Older messages are no longer sent.
+const MAX_MESSAGE_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The queues of all receivers.
+pub(super) struct NotificationOutbox {
+    journal: Weak<Journal>,
+    clock: Clock,
+    /// Each receiver with its queue and its delivery task.
+    queues: Vec<(ReceiverConfig, mpsc::Sender<NoticeBody>, JoinSet<()>)>,
+    cluster_names: Vec<String>,
+}
+
+impl NotificationOutbox {
+    /// Creates an outbox without receivers.
+    pub(super) fn new(journal: &Weak<Journal>, clock: Clock) -> NotificationOutbox {
+        NotificationOutbox { journal: journal.clone(), clock, queues: Vec::new(), cluster_names: Vec::new() }
+    }
+
+    /// Stops the task of each receiver that is not in `receivers`. If a cluster was removed, Alertmanager tasks stop
+    /// too, because they would resend that cluster's alert forever.
+    pub(super) fn stop_changed(&mut self, receivers: &[ReceiverConfig], cluster_names: Vec<String>) {
+        let cluster_removed = self.cluster_names.iter().any(|name| !cluster_names.contains(name));
+        self.queues.retain(|(receiver, ..)| {
+            receivers.contains(receiver) && !(cluster_removed && receiver.kind == ReceiverKind::Alertmanager)
+        });
+        self.cluster_names = cluster_names;
+    }
+
+    /// Starts a task for each receiver that has none. `rows` are the journal records, oldest first. `open` holds the
+    /// latest notification of each ongoing outage.
+    pub(super) async fn start_missing(
+        &mut self,
+        receivers: &[ReceiverConfig],
+        rows: &[RecordRow],
+        open: &[NoticeBody],
+        hub: &Arc<StatusHub>,
+    ) {
+        let mut cursors = Vec::new();
+        for receiver in receivers {
+            if self.queues.iter().any(|(known, ..)| known == receiver) {
+                continue;
+            }
+            let (queue, queue_rx) = mpsc::channel(QUEUE_CAPACITY);
+            match undelivered(rows, &receiver.name) {
+                Some(pending) => {
+                    for notice in group_for_receiver(receiver, pending) {
+                        let _ = queue.try_send(notice);
+                    }
+                }
+                // A new receiver only gets messages from now on.
+                None => cursors.push(delivery_record(&receiver.name, "", self.clock)),
+            }
+            let mut open_alerts = BTreeMap::new();
+            if receiver.kind == ReceiverKind::Alertmanager {
+                open_alerts.extend(open.iter().map(|notice| (alert_key(notice), notice.clone())));
+            }
+            let mut task = JoinSet::new();
+            task.spawn(delivery_loop(receiver.clone(), queue_rx, open_alerts, self.journal.clone(), self.clock));
+            if receiver.seen_url_file.is_some() {
+                task.spawn(acknowledge::listen_for_acks(receiver.clone(), Arc::clone(hub)));
+            }
+            self.queues.push((receiver.clone(), queue, task));
+        }
+        append_records(&self.journal, cursors).await;
+    }
+
+    /// Writes messages to the journal, and sends them.
+    pub(super) async fn enqueue(&self, mut notices: Vec<NoticeBody>) {
+        if notices.is_empty() {
+            return;
+        }
+        merge::sort_for_grouping(&mut notices);
+        let to_record = |notice: &NoticeBody| NewRecord {
+            at_ms: notice.at_ms,
+            cluster: notice.cluster.clone(),
+            body: RecordBody::Notice(notice.clone()),
+        };
+        append_records(&self.journal, notices.iter().map(to_record).collect()).await;
+        for (receiver, queue, _) in &self.queues {
+            for notice in group_for_receiver(receiver, notices.clone()) {
+                if let Err(error) = queue.try_send(notice) {
+                    let receiver = &receiver.name;
+                    let key = error.into_inner().key;
+                    tracing::error!(
+                        to = receiver,
+                        key,
+                        "a message is lost: {QUEUE_CAPACITY} others wait for this receiver"
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// Groups the notifications for this receiver, unless it is Alertmanager or PagerDuty, which keep one alert per
+/// cluster.
+fn group_for_receiver(receiver: &ReceiverConfig, notices: Vec<NoticeBody>) -> Vec<NoticeBody> {
+    if matches!(receiver.kind, ReceiverKind::Alertmanager | ReceiverKind::PagerDuty) {
+        notices
+    } else {
+        merge::group_notices(&notices)
+    }
+}
+
+/// Appends records to the journal. Returns whether they reached the disk.
+pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<NewRecord>) -> bool {
+    let Some(journal) = journal.upgrade() else { return false };
+    let (done_tx, done_rx) = oneshot::channel();
+    journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| {
+        let _ = done_tx.send(result.is_ok());
+    });
+    drop(journal);
+    matches!(timeout(JOURNAL_WRITE_TIMEOUT, done_rx).await, Ok(Ok(true)))
+}
+
+fn delivery_record(receiver: &str, key: &str, clock: Clock) -> NewRecord {
+    let body = RecordBody::Delivered(DeliveredBody { receiver: receiver.to_owned(), key: key.to_owned() });
+    NewRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
+}
+
+/// The messages that a receiver has not accepted yet; `None` if the receiver is new.
+fn undelivered(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
+    let mut pending = Vec::<NoticeBody>::new();
+    let mut known = false;
+    for row in rows {
+        match &row.body {
+            RecordBody::Notice(notice) => pending.push(notice.clone()),
+            RecordBody::Delivered(delivery) if delivery.receiver == receiver => {
+                known = true;
+                if delivery.key.is_empty() {
+                    pending.clear();
+                } else if let Some(index) = pending.iter().position(|notice| notice.key == delivery.key) {
+                    pending.drain(..=index);
+                }
+            }
+            _ => {}
+        }
+    }
+    if known { Some(pending) } else { None }
+}
+
+/// Identifies the alert of an outage, also after its cluster was renamed.
+fn alert_key(notice: &NoticeBody) -> String {
+    format!("{}/{}", notice.original_cluster(), notice.thread)
+}
+
+/// Sends notifications in order. Alertmanager alerts are resent periodically until they resolve.
+async fn delivery_loop(
+    receiver: ReceiverConfig,
+    mut queue: mpsc::Receiver<NoticeBody>,
+    mut open_alerts: BTreeMap<String, NoticeBody>,
+    journal: Weak<Journal>,
+    clock: Clock,
+) {
+    let health = SubsystemHealthReporter::new(subsystem_health::SubsystemKind::Receiver, &receiver.name);
+    let mut resend = interval(RESEND_INTERVAL);
+    resend.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            notice = queue.recv() => {
+                let Some(notice) = notice else { return };
+                send_with_retry(&receiver, &notice, &health, clock).await;
+                append_records(&journal, vec![delivery_record(&receiver.name, &notice.key, clock)]).await;
+                if notice.ends_thread() {
+                    open_alerts.remove(&alert_key(&notice));
+                } else if receiver.kind == ReceiverKind::Alertmanager {
+                    open_alerts.insert(alert_key(&notice), notice);
+                }
+            }
+            _ = resend.tick() => for notice in open_alerts.values() {
+                if let Err(error) = send_once(&receiver, notice, &health, clock.now().wall).await {
+                    tracing::warn!(to = receiver.name, %error, "an alert was not sent again");
+                }
+            }
+        }
+    }
+}
+
+/// Retries a notification until it is accepted, permanently rejected, probably delivered, or too old.
+async fn send_with_retry(
+    receiver: &ReceiverConfig,
+    notice: &NoticeBody,
+    health: &SubsystemHealthReporter,
+    clock: Clock,
+) {
+    let mut backoff = INITIAL_BACKOFF;
+    let mut unexpected_responses = 0;
+    loop {
+        let now = clock.now().wall;
+        if now.since(UnixMs(notice.at_ms)) > MAX_MESSAGE_AGE {
+            return tracing::error!(
+                to = receiver.name,
+                key = notice.key,
+                "a message was not taken for a day: given up"
+            );
+        }
+        let error = match send_once(receiver, notice, health, now).await {
+            Ok(body) => {
+                if let Some(warning) = ResponseError::tolerated(receiver.kind, &body) {
+                    tracing::warn!(to = receiver.name, key = notice.key, doubt = %warning, "a message counts as taken");
+                }
+                return;
+            }
+            Err(error) => error,
+        };
+        if error.is_permanent(receiver.kind) {
+            return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was refused");
+        }
+        // An HTML page or an error body means that nothing was delivered, so neither counts here.
+        if matches!(error, SendError::Unconfirmed { cause: ResponseError::UnexpectedBody(_), .. }) {
+            unexpected_responses += 1;
+        }
+        if unexpected_responses == MAX_UNEXPECTED_RESPONSES {
+            return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was not confirmed: given up");
+        }
+        if backoff == INITIAL_BACKOFF {
+            tracing::warn!(to = receiver.name, key = notice.key, %error, "a message was not taken; it is sent again");
+        }
+        tokio::time::sleep(backoff.mul_f64(jitter()).max(error.retry_after())).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
+    }
+}
+
+/// Sends a notification once. After a failure, the receiver is unhealthy until it accepts one.
+async fn send_once(
+    receiver: &ReceiverConfig,
+    notice: &NoticeBody,
+    health: &SubsystemHealthReporter,
+    now: UnixMs,
+) -> Result<String, SendError> {
+    let result = send_notification(receiver, notice, now).await;
+    health.report(result.as_ref().err().map(ToString::to_string));
+    result
+}
+
+/// A random factor from 0.75 to 1.25, so that not all retries come at once.
+fn jitter() -> f64 {
+    f64::from(RandomState::new().hash_one(()) as u32) / f64::from(u32::MAX) / 2.0 + 0.75
+}
+
+#[cfg(test)]
+mod tests;

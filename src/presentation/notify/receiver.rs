@@ -1,0 +1,369 @@
+//! Sends requests to one receiver. Its URL and secret files are reread for each request, so that changes take effect.
+//!
+//! Scheduling and retries are in `outbox`.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use defib_clusters::client::{ProbeError, sanitize_detail};
+use defib_config::{CREDENTIALS_DIR_VAR, ReceiverConfig, ReceiverKind};
+use defib_engine::time::UnixMs;
+use defib_journal::NoticeBody;
+use defib_system::secret;
+use defib_system::secret::SecretKind;
+use thiserror::Error;
+
+use super::connect::ProxySettings;
+use super::http::{BasicAuth, ReceiverEndpoint, ReceiverRequest};
+use super::response::{ResponseError, check_response};
+use super::{
+    acknowledge, alertmanager, command, discord, heartbeat, http, ntfy, pagerduty, slack, teams, telegram, webhook,
+};
+
+/// Shorter values are ordinary words, not secrets.
+const MIN_SECRET_BYTES: usize = 6;
+/// Upper limit for the retry delay that a receiver requests.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
+
+/// The reason why a receiver did not accept a notification. No message contains a URL, a token or a file path, because
+/// a user may have put the secret where the path belongs.
+#[derive(Clone, Debug, Error)]
+pub enum SendError {
+    /// A URL or secret file cannot be read.
+    #[error("the file that `{key}` names cannot be read: {reason}")]
+    UnreadableFile {
+        /// The configuration key.
+        key: &'static str,
+        /// The OS error.
+        reason: String,
+    },
+    /// The file does not contain a valid URL.
+    #[error("the first line of its file is no address such as https://ntfy.example/topic")]
+    InvalidUrl,
+    #[error("the port of the address in its file is not a number from 1 to 65535")]
+    InvalidPort,
+    /// The password in the URL contains a character that ends the URL's authority.
+    #[error("its address has no valid port, or its password has `/`, `?` or `#`: write these as %2F, %3F and %23")]
+    UnescapedPassword,
+    /// A request has only one `Authorization` header.
+    #[error("its address has a password, and it has a `token-file`: remove one of them")]
+    PasswordAndToken,
+    /// The URL of ntfy's acknowledgement topic is sent in every notification.
+    #[error("its address has a password, which the button would show to every reader: remove it")]
+    PasswordInButton,
+    /// The proxy cannot be reached, or refuses the connection.
+    #[error("the proxy in HTTPS_PROXY made no connection ({0}). To connect directly, add the host to NO_PROXY")]
+    Proxy(String),
+    /// defib cannot use the proxy. This is only a warning.
+    #[error("HTTPS_PROXY is no address such as http://proxy.example:3128, so defib connects directly")]
+    UnsupportedProxy,
+    /// The token is not a valid header value.
+    #[error("the first line of the file that `token-file` names is no token")]
+    InvalidToken,
+    /// The configured file has no CA.
+    #[error("no authorities for https are found in the file that `ca` names: it must be a PEM file")]
+    InvalidCaFile,
+    #[error(
+        "no authorities for https are found: install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR if they are \
+         set, or name a PEM file with `ca`"
+    )]
+    NoSystemCas,
+    #[error("the name in its address is not found: does this host's DNS work?")]
+    DnsFailure,
+    /// The connection failed, or the server does not speak HTTP.
+    #[error("the connection failed: {0}")]
+    Connection(#[from] ProbeError),
+    #[error("no answer within {} s", http::REQUEST_TIMEOUT.as_secs())]
+    Timeout,
+    /// The server returned a non-2xx status.
+    #[error("it answers with status {status}{}", status_hint(*.status))]
+    HttpStatus {
+        status: u16,
+        /// The start of the response body. It is shown when testing the receiver but never logged, because it may echo
+        /// a secret.
+        body: String,
+        /// The retry delay that the server requested.
+        retry_after: Option<Duration>,
+    },
+    /// The status is 2xx, but the body does not confirm delivery.
+    #[error("{cause}")]
+    Unconfirmed {
+        cause: ResponseError,
+        /// The start of the body, as in [`SendError::HttpStatus`].
+        body: String,
+    },
+    #[error("its program cannot be started: {0}")]
+    SpawnFailed(String),
+    /// The command did not exit in time and was killed.
+    #[error("its program did not end within {} s, and was killed", command::COMMAND_TIMEOUT.as_secs())]
+    CommandTimeout,
+    #[error("its program ended with {exit_status}")]
+    CommandFailed {
+        /// The exit code, or the signal.
+        exit_status: String,
+        /// The start of the output, as in [`SendError::HttpStatus`].
+        output: String,
+    },
+}
+
+fn status_hint(status: u16) -> &'static str {
+    match status {
+        300..=399 => ": defib follows no redirect. Write the final address into the file that `url-file` names",
+        401 | 403 => ": is the token or password right, in the file that `token-file` names or in the address?",
+        404 => ": is the address right?",
+        _ => "",
+    }
+}
+
+impl SendError {
+    /// Whether a retry would get the same response. Discord also restricts clients that keep using a deleted webhook.
+    pub(super) fn is_permanent(&self, kind: ReceiverKind) -> bool {
+        matches!(
+            (self, kind),
+            (SendError::HttpStatus { status: 400 | 413 | 422, .. }, _)
+                | (SendError::HttpStatus { status: 404, .. }, ReceiverKind::Discord)
+        )
+    }
+
+    /// Returns the retry delay that the receiver requested, or zero.
+    pub(super) fn retry_after(&self) -> Duration {
+        match self {
+            SendError::HttpStatus { retry_after: Some(delay), .. } => MAX_RETRY_AFTER.min(*delay),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Returns the start of the receiver's response. Show it when testing the receiver, but never log it.
+    pub fn response_body(&self) -> &str {
+        match self {
+            SendError::HttpStatus { body, .. }
+            | SendError::Unconfirmed { body, .. }
+            | SendError::CommandFailed { output: body, .. } => body,
+            _ => "",
+        }
+    }
+}
+
+/// Sends a notification in this receiver's format.
+///
+/// # Errors
+/// [`SendError`]. The receiver may have accepted the message all the same.
+pub async fn send_notification(
+    receiver: &ReceiverConfig,
+    notice: &NoticeBody,
+    now: UnixMs,
+) -> Result<String, SendError> {
+    let quiet = is_quiet(receiver, notice);
+    let link = acknowledge::ack_link(receiver, notice);
+    let link = link.as_deref();
+    let secrets = ReceiverSecrets::load(receiver).await?;
+    let requests = match receiver.kind {
+        ReceiverKind::Command => return command::notify(receiver, notice, quiet, link).await,
+        ReceiverKind::Webhook => vec![webhook::build_request(notice, quiet, link, secrets.secret.as_deref())],
+        ReceiverKind::Ntfy => {
+            // Send the notification even without its button. `acknowledge::listen_for_acks` reports an unusable file.
+            let topic = secrets.ack_url.as_deref().ok();
+            vec![ntfy::build_request(notice, quiet, &ntfy::ack_buttons(notice, link, topic, &receiver.people))]
+        }
+        ReceiverKind::Alertmanager => vec![alertmanager::build_request(notice, now)],
+        ReceiverKind::Heartbeat => vec![heartbeat::build_request("/log", notice.text.clone())],
+        ReceiverKind::Slack => vec![slack::build_request(notice, link)],
+        ReceiverKind::Discord => vec![discord::build_request(notice, quiet, link)],
+        ReceiverKind::Teams => vec![teams::build_request(notice, link)],
+        ReceiverKind::Telegram => vec![telegram::build_request(notice, quiet, link, &receiver.chat)],
+        ReceiverKind::PagerDuty => {
+            pagerduty::build_requests(notice, link, secrets.token.as_deref().unwrap_or_default())
+        }
+    };
+    secrets.send(receiver, requests).await
+}
+
+/// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
+fn is_quiet(receiver: &ReceiverConfig, notice: &NoticeBody) -> bool {
+    let quiet = receiver.quiet_hours.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
+    quiet && !notice.is_urgent()
+}
+
+pub(super) async fn send_request(receiver: &ReceiverConfig, request: ReceiverRequest) -> Result<String, SendError> {
+    ReceiverSecrets::load(receiver).await?.send(receiver, vec![request]).await
+}
+
+/// Returns the endpoint of a receiver's acknowledgement topic, and the request that reads it.
+pub(super) async fn ack_topic_request(
+    receiver: &ReceiverConfig,
+) -> Result<(ReceiverEndpoint, ReceiverRequest), SendError> {
+    let secrets = ReceiverSecrets::load(receiver).await?;
+    let authorization = secrets.authorization(receiver.kind)?;
+    let mut topic = secrets.ack_url?;
+    let origin = |url: &str| http::parse_url(url).map(|(uri, _)| (uri.scheme().cloned(), uri.authority().cloned()));
+    let mut request = ReceiverRequest { path: "/json", ..ReceiverRequest::default() };
+    // Send credentials only to their own server. A token in the query belongs to the button, and may be write-only.
+    if let Some(authorization) = authorization
+        && origin(&topic).ok() == origin(&secrets.url).ok()
+    {
+        topic.truncate(topic.find('?').unwrap_or(topic.len()));
+        request.headers.push(("authorization", authorization));
+    }
+    Ok((load_endpoint(topic, receiver.ca_file.clone()).await?, request))
+}
+
+/// The first line of each of a receiver's URL and secret files.
+struct ReceiverSecrets {
+    /// Empty for a command.
+    url: String,
+    secret: Option<String>,
+    token: Option<String>,
+    ack_url: Result<String, SendError>,
+}
+
+impl ReceiverSecrets {
+    async fn load(receiver: &ReceiverConfig) -> Result<ReceiverSecrets, SendError> {
+        let receiver = receiver.clone();
+        read_blocking(move || {
+            let read =
+                |file: Option<PathBuf>, key, usage| file.map(|file| read_first_line(&file, key, usage)).transpose();
+            let ack_url =
+                read(receiver.seen_url_file, "seen-url-file", SecretKind::Text).map(Option::unwrap_or_default);
+            Ok(ReceiverSecrets {
+                url: read(receiver.url_file, "url-file", SecretKind::Text)?.unwrap_or_default(),
+                secret: receiver.secret_file.as_deref().map(read_signing_secret).transpose()?,
+                token: read(receiver.token_file, "token-file", SecretKind::Token)?,
+                ack_url: ack_url.and_then(|url| validate_ack_topic(&url).map_or(Ok(url), Err)),
+            })
+        })
+        .await
+    }
+
+    /// Returns the `Authorization` header value.
+    fn authorization(&self, kind: ReceiverKind) -> Result<Option<String>, SendError> {
+        let token = if has_bearer_token(kind) { self.token.as_ref() } else { None };
+        match (BasicAuth::from_url(&self.url), token) {
+            (Some(_), Some(_)) => Err(SendError::PasswordAndToken),
+            (Some(login), None) => Ok(Some(format!("Basic {}", login.encoded))),
+            (None, token) => Ok(token.map(|token| format!("Bearer {token}"))),
+        }
+    }
+
+    /// Sends the requests in order, stopping at the first failure. Returns the last response body.
+    async fn send(&self, receiver: &ReceiverConfig, requests: Vec<ReceiverRequest>) -> Result<String, SendError> {
+        let base = match receiver.kind {
+            ReceiverKind::Alertmanager => alertmanager::base_url(&self.url),
+            ReceiverKind::Discord => discord::base_url(&self.url),
+            ReceiverKind::Telegram => telegram::base_url(&self.url),
+            _ => self.url.clone(),
+        };
+        let endpoint = load_endpoint(base, receiver.ca_file.clone()).await?;
+        let authorization = self.authorization(receiver.kind)?;
+        let mut last_body = String::new();
+        for mut request in requests {
+            request.headers.extend(authorization.clone().map(|value| ("authorization", value)));
+            let response = endpoint.post(request).await.map_err(|error| match error {
+                SendError::HttpStatus { status, body, retry_after } => {
+                    SendError::HttpStatus { status, body: self.redact(&body), retry_after }
+                }
+                error => error,
+            })?;
+            last_body = self.redact(&response);
+            if let Some(cause) = check_response(receiver.kind, &response)
+                && ResponseError::tolerated(receiver.kind, &response).is_none()
+            {
+                return Err(SendError::Unconfirmed { cause, body: last_body });
+            }
+        }
+        Ok(last_body)
+    }
+
+    /// Returns the start of a response, with any echoed secrets removed.
+    fn redact(&self, body: &str) -> String {
+        let parts = self.url.split(['/', '?', '&', '=']).skip(3);
+        let login = BasicAuth::from_url(&self.url);
+        let parts = login.iter().flat_map(|login| [login.encoded.as_str(), &login.password]).chain(parts);
+        let secrets = parts.chain(self.secret.as_deref()).chain(self.token.as_deref());
+        let secrets = secrets.filter(|secret| secret.len() >= MIN_SECRET_BYTES);
+        sanitize_detail(&secrets.fold(body.to_owned(), |text, secret| text.replace(secret, "…")))
+    }
+}
+
+/// PagerDuty's token is in the body.
+fn has_bearer_token(kind: ReceiverKind) -> bool {
+    kind != ReceiverKind::PagerDuty
+}
+
+async fn load_endpoint(url: String, ca: Option<PathBuf>) -> Result<ReceiverEndpoint, SendError> {
+    read_blocking(move || ReceiverEndpoint::parse(&url, ca.as_deref())).await
+}
+
+/// Runs `read` on a blocking thread with a timeout, so that a hung disk blocks only that thread.
+async fn read_blocking<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, SendError> + Send + 'static,
+) -> Result<T, SendError> {
+    let result = tokio::time::timeout(http::REQUEST_TIMEOUT, tokio::task::spawn_blocking(read)).await;
+    result.map_err(|_| SendError::Timeout)?.map_err(|_| SendError::Timeout)?
+}
+
+/// Returns an error if `program` is missing or not executable. Does not run it.
+pub fn validate_program(program: &Path) -> Option<SendError> {
+    let is_executable =
+        |file: &Path| file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
+    let path_var = std::env::var_os("PATH").unwrap_or_default();
+    let found = match program.components().count() {
+        1 => std::env::split_paths(&path_var).any(|dir| is_executable(&dir.join(program))),
+        _ => is_executable(program),
+    };
+    if found {
+        return None;
+    }
+    Some(SendError::SpawnFailed(format!("{} is not found, or is not executable", program.display())))
+}
+
+/// Returns the error in a receiver's URL, if any. Sends nothing.
+pub fn validate_url(receiver: &ReceiverConfig, address: &str) -> Option<SendError> {
+    let has_both =
+        BasicAuth::from_url(address).is_some() && receiver.token_file.is_some() && has_bearer_token(receiver.kind);
+    match http::parse_url(address) {
+        Err(error) => Some(error),
+        Ok(_) if has_both => Some(SendError::PasswordAndToken),
+        Ok(_) => None,
+    }
+}
+
+/// Returns the error in the URL of ntfy's acknowledgement topic, if any. Sends nothing.
+pub fn validate_ack_topic(address: &str) -> Option<SendError> {
+    http::parse_url(address).err().or_else(|| BasicAuth::from_url(address).map(|_| SendError::PasswordInButton))
+}
+
+/// Returns an error if the proxy applies to `address` but is unsupported.
+pub fn validate_proxy(address: &str) -> Option<SendError> {
+    let (uri, _) = http::parse_url(address).ok()?;
+    if ProxySettings::from_env().is_unsupported_for(&uri) { Some(SendError::UnsupportedProxy) } else { None }
+}
+
+/// Returns the error in a CA file, if any.
+pub fn validate_ca_file(ca: &Path) -> Option<SendError> {
+    http::tls_config(Some(ca)).err()
+}
+
+/// Reads the signing secret verbatim. Any text can be a key, so surrounding quotes only cause a warning.
+fn read_signing_secret(file: &Path) -> Result<String, SendError> {
+    let key = "secret-file";
+    check_available(file, key)?;
+    defib_system::file::read_first_line(file)
+        .map_err(|error| SendError::UnreadableFile { key, reason: error.to_string() })
+}
+
+fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<String, SendError> {
+    check_available(file, key)?;
+    secret::read_secret(file, usage).map_err(|error| SendError::UnreadableFile { key, reason: error.to_string() })
+}
+
+fn check_available(file: &Path, key: &'static str) -> Result<(), SendError> {
+    if file.starts_with(CREDENTIALS_DIR_VAR) {
+        let reason = "systemd hands it to the service alone. `defib notify test --help` shows the way".to_owned();
+        return Err(SendError::UnreadableFile { key, reason });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

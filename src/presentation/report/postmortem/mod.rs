@@ -1,0 +1,501 @@
+//! Builds an incident's postmortem from journal records alone, for readers who were not there.
+//!
+//! Every sentence cites the records that prove it. The report reuses existing wording: that of `defib status` for the
+//! cluster's state (`periods`), that of a rehearsal for events (`narrative`), and the dashboard's tree for
+//! causes. The CLI reads the journal.
+
+mod action_items;
+mod actions;
+mod changes;
+mod logs;
+mod markdown;
+mod narrative;
+mod periods;
+mod wording;
+mod would_have_run;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actions::IncidentRun;
+use defib_engine::diagnosis::{self, Component};
+use defib_engine::finding::FindingKey;
+use defib_engine::incident;
+use defib_engine::record::IncidentState;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::MonotonicTime;
+use defib_journal::{RecordBody, RecordRow, body, restore};
+pub use logs::log_statements;
+pub use markdown::render_markdown;
+use periods::{OutageSpan, StatePeriod};
+use wording::{format_duration, format_timestamp, pluralize};
+
+use super::is_underlying_cause;
+use super::status_screen::{CauseTree, finding_title};
+use crate::api::{
+    self, ClusterStateJson, FindingKeyJson, HealthLevel, IncidentBrief, IncidentReport, ReportStatement, StateContext,
+    TextContext,
+};
+use crate::history::{self, ClusterHistory, JournalHistory, RaisedFinding};
+
+/// How long before the incident the report looks for changes.
+pub const LOOKBACK_MS: i64 = 60 * 60 * 1_000;
+/// Maximum number of records cited after a sentence.
+const MAX_CITED_ROWS: usize = 4;
+/// Maximum number of outages that are listed individually.
+const MAX_LISTED_OUTAGES: usize = 10;
+const AVAILABILITY_UNKNOWN: &str = "The journal does not say whether people could use the cluster";
+
+#[derive(Clone, Copy, Debug)]
+pub struct PostmortemInput<'a> {
+    /// The cluster's configuration.
+    pub context: TextContext<'a>,
+    pub incident: &'a str,
+    /// The records of the cluster and of defib itself, oldest first: all records from one hour before the incident
+    /// onwards, and only findings from before that.
+    pub rows: &'a [RecordRow],
+    /// Sequence numbers of records that could not be read.
+    pub damaged: &'a [i64],
+    /// The end of the time that the journal covers, in Unix milliseconds.
+    pub until_ms: i64,
+    pub daemon_running: bool,
+    /// The incident happened on a simulated cluster.
+    pub simulated: bool,
+    /// Network check addresses are configured, so defib can notice that its own network is broken.
+    pub has_network_checks: bool,
+    /// The playbooks that change nothing.
+    pub harmless_playbooks: &'a BTreeSet<String>,
+}
+
+/// An incident reconstructed from its records, from which the report's sections are built.
+struct PostmortemBuilder<'a> {
+    input: PostmortemInput<'a>,
+    /// The cluster after the last row.
+    history: &'a ClusterHistory,
+    /// The first and the last row of the incident.
+    first_last_seq: [i64; 2],
+    /// The last record of the incident.
+    last_record: &'a body::IncidentBody,
+    began_ms: i64,
+    /// `None` while the incident is open.
+    ended_ms: Option<i64>,
+    root: Option<FindingKeyJson>,
+    /// Its findings, each with the row that first raised it.
+    findings: BTreeMap<FindingKey, RaisedFinding>,
+    /// The pairs of findings that were open at the same time: only those can explain each other.
+    concurrent: BTreeSet<(FindingKey, FindingKey)>,
+}
+
+/// Builds the postmortem. `None` if no record mentions the incident.
+pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
+    let replayed = JournalHistory::from_rows(input.rows);
+    let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.context.cluster.name))?;
+    let periods = periods::from_journal(input);
+    // An outage begins with its first evidence, before any finding opens.
+    let first = periods.iter().rfind(|period| period.from_ms <= builder.began_ms);
+    if let Some(outage) = first
+        && outage.level == Some(HealthLevel::Outage)
+    {
+        builder.began_ms = outage.from_ms;
+    }
+    let periods = periods::clip(&periods, builder.began_ms, builder.until_ms());
+    let outages = periods::find_outages(&periods);
+    let runs = actions::runs_since(builder.history, builder.began_ms, input.harmless_playbooks);
+    let action_items = builder.action_items();
+    let brief = builder.brief(&periods, &outages, &runs);
+    let worst = periods.iter().map(|period| period.level.unwrap_or(HealthLevel::Unknown)).max();
+    Some(IncidentReport {
+        version: api::API_VERSION,
+        simulated: input.simulated,
+        cluster: input.context.cluster.name.clone(),
+        incident: input.incident.to_owned(),
+        worst_level: worst.unwrap_or(HealthLevel::Unknown),
+        began_ms: builder.began_ms,
+        ended_ms: builder.ended_ms,
+        outage_ms: u64::try_from(outages.iter().map(|outage| outage.duration_ms).sum::<i64>()).unwrap_or(0),
+        root: builder.root.clone(),
+        summary: summary(&brief, &action_items),
+        brief,
+        impact: builder.impact(&periods, &outages),
+        cause: vec![builder.cause()],
+        chain: builder.cause_chain(),
+        preceding_changes: builder.preceding_events(),
+        timeline: builder.timeline(&periods, &outages),
+        node_logs: Vec::new(),
+        actions_taken: actions::run_statements(&runs, input.incident, builder.first_last_seq),
+        would_have_run: would_have_run::statements(
+            builder.history,
+            (builder.began_ms, builder.until_ms()),
+            input.harmless_playbooks,
+        ),
+        blocked_playbooks: actions::blocked_statements(
+            builder.history,
+            (builder.began_ms, builder.until_ms()),
+            input.harmless_playbooks,
+        ),
+        follow_ups: action_items,
+        gaps: builder.gaps(&periods),
+    })
+}
+
+fn summary(brief: &IncidentBrief, action_items: &[ReportStatement]) -> Vec<ReportStatement> {
+    let IncidentBrief { what_happened, affected, cause, suspect_change, resolution } = brief.clone();
+    let with_label =
+        |label: &str, item: ReportStatement| ReportStatement { text: format!("{label}: {}", item.text), ..item };
+    let mut statements = vec![what_happened];
+    statements.extend(affected.map(|item| with_label("Affected", item)));
+    statements.extend(cause.map(|item| with_label("Cause", item)));
+    statements.extend(suspect_change);
+    statements.extend(resolution);
+    if let Some(first) = action_items.first() {
+        let points = pluralize(action_items.iter().filter(|item| item.depth == 0).count() as u64, "point");
+        statements.push(statement(format!("Left to do: {points}, at the end of this report"), first.rows.clone()));
+    }
+    statements
+}
+
+/// Builds a sentence that cites `rows`. Of many rows, only the first few and the last are kept.
+fn statement(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStatement {
+    let mut rows = Vec::from_iter(BTreeSet::from_iter(rows));
+    if rows.len() > MAX_CITED_ROWS {
+        rows.drain(MAX_CITED_ROWS - 1..rows.len() - 1);
+    }
+    let text = if text.ends_with(['.', '!', '?']) { text } else { text + "." };
+    ReportStatement { text, rows, ..ReportStatement::default() }
+}
+
+impl<'a> PostmortemBuilder<'a> {
+    fn new(input: PostmortemInput<'a>, history: &'a ClusterHistory) -> Option<PostmortemBuilder<'a>> {
+        let records = history.incident_rows.get(input.incident)?;
+        let (first, _) = records.first()?;
+        let (last_stamp, last) = records.last()?;
+        let mut replayed = JournalHistory::default();
+        let mut findings: BTreeMap<FindingKey, RaisedFinding> = BTreeMap::new();
+        let mut concurrent = BTreeSet::new();
+        let mut began_ms = None;
+        let mut mark_concurrent = |key: &FindingKey, other_key: &FindingKey| {
+            concurrent.extend([(key.clone(), other_key.clone()), (other_key.clone(), key.clone())]);
+        };
+        for row in input.rows {
+            replayed.apply_row(row);
+            let open = || replayed.cluster(&input.context.cluster.name).open_findings();
+            match &row.body {
+                RecordBody::Finding(record) if record.change == body::ConditionChange::Raised => {
+                    let Some(key) = restore::parse_finding_key(&record.finding, &record.scope) else { continue };
+                    open().keys().for_each(|other_key| mark_concurrent(&key, other_key));
+                }
+                RecordBody::Incident(record) if record.incident == input.incident => {
+                    let keys = record
+                        .findings
+                        .iter()
+                        .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope));
+                    let keys: Vec<FindingKey> = keys.collect();
+                    let open = open();
+                    // For a finding that was raised before the journal begins, this row is the earliest evidence.
+                    let fallback = RaisedFinding { seq: row.seq, at_ms: row.at_ms, ..RaisedFinding::default() };
+                    for key in &keys {
+                        if !open.contains_key(key) {
+                            for other_key in &keys {
+                                mark_concurrent(key, other_key);
+                            }
+                        }
+                        findings.entry(key.clone()).or_insert(open.get(key).unwrap_or(&fallback).clone());
+                    }
+                    // The incident's first row is written seconds after its first finding. A risk that explains it may
+                    // be years older.
+                    began_ms = began_ms.or_else(|| {
+                        let severe = findings
+                            .iter()
+                            .filter(|(key, _)| HealthLevel::from_rule(key.rule) >= Some(HealthLevel::Degraded));
+                        Some(severe.map(|(_, raised)| raised.at_ms).fold(row.at_ms, i64::min))
+                    });
+                }
+                _ => {}
+            }
+        }
+        let root = pick_root_cause(input);
+        // `status` names a new root at once, and the incident's row follows five seconds later.
+        for (key, raised) in history.open_findings() {
+            if root == Some(FindingKeyJson::from(&key)) {
+                findings.entry(key).or_insert(raised);
+            }
+        }
+        // An incident that has just opened again has no row for that yet.
+        let is_over = last.has_state(IncidentState::Closed) && history.root_cause(input.incident).is_none();
+        Some(PostmortemBuilder {
+            input,
+            history,
+            first_last_seq: [first.seq, last_stamp.seq],
+            last_record: last,
+            began_ms: began_ms.unwrap_or(first.at_ms),
+            ended_ms: if is_over { Some(last_stamp.at_ms) } else { None },
+            root,
+            findings,
+            concurrent,
+        })
+    }
+
+    /// The end of the incident, or of what the journal knows.
+    fn until_ms(&self) -> i64 {
+        self.ended_ms.unwrap_or(self.input.until_ms)
+    }
+
+    fn format_time(&self, ms: i64) -> String {
+        format_timestamp(ms, self.began_ms)
+    }
+
+    /// The rows that raised this finding; if there are none, the incident's own rows.
+    fn raising_rows(&self, finding: &str) -> Vec<i64> {
+        let rows: Vec<i64> =
+            self.findings.iter().filter(|(key, _)| key.rule == finding).map(|(_, raised)| raised.seq).collect();
+        if rows.is_empty() { self.first_last_seq.to_vec() } else { rows }
+    }
+
+    /// What is wrong at the root, on every node that had it.
+    fn root_title(&self, root: &FindingKeyJson) -> String {
+        let matching = self.findings.keys().filter(|key| key.rule == root.finding);
+        let nodes: Vec<&str> = matching.map(|key| node_name(key).unwrap_or("")).collect();
+        let first = if root.scope == "cluster" { "" } else { root.scope.as_str() };
+        finding_title(&root.finding, &if nodes.is_empty() { vec![first] } else { nodes })
+    }
+
+    fn brief(&self, periods: &[StatePeriod], outages: &[OutageSpan], runs: &[IncidentRun<'_>]) -> IncidentBrief {
+        let what_happened = match (outages.first(), outages.last()) {
+            (Some(first), Some(last)) => {
+                let longest = outages.iter().max_by_key(|outage| outage.duration_ms).map_or("", OutageSpan::sentence);
+                let rows = first.rows.iter().take(1).chain(last.rows.last());
+                statement(
+                    format!("{}: {}", self.describe_outage(&OutageSpan::merge(outages)), quoted(longest)),
+                    rows.copied(),
+                )
+            }
+            _ => match longest_period(periods, HealthLevel::Degraded) {
+                Some(period) => {
+                    statement(format!("No outage, but degraded: {}", quoted(&period.sentence)), period.rows.clone())
+                }
+                None if was_observed(periods) => statement("No outage".to_owned(), self.first_last_seq),
+                None => statement(AVAILABILITY_UNKNOWN.to_owned(), self.first_last_seq),
+            },
+        };
+        let affected = super::longest_affected(self.input.rows, self.began_ms..=self.until_ms());
+        let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_title(root));
+        IncidentBrief {
+            what_happened,
+            affected: affected.map(|(who, seq)| statement(who.to_owned(), [seq])),
+            cause: self.root.as_ref().map(|root| statement(cause(root), self.raising_rows(&root.finding))),
+            suspect_change: self.suspect(),
+            resolution: vec![actions::summary(runs, self.first_last_seq), self.closing_statement(periods)],
+        }
+    }
+
+    /// Whether the incident is over, and the last state of the cluster.
+    fn closing_statement(&self, periods: &[StatePeriod]) -> ReportStatement {
+        if let Some(ended_ms) = self.ended_ms {
+            return statement(
+                format!("All of it was over by {} UTC", self.format_time(ended_ms)),
+                [self.first_last_seq[1]],
+            );
+        }
+        let last = periods.iter().rfind(|period| period.level.is_some());
+        let (sentence, rows) = last.map_or(("", &[][..]), |period| (period.sentence.as_str(), period.rows.as_slice()));
+        let when = if self.input.daemon_running {
+            String::new()
+        } else {
+            format!(" when the journal ends, at {} UTC", self.format_time(self.input.until_ms))
+        };
+        let verdict = if last.is_some_and(|period| period.level != Some(HealthLevel::Outage)) {
+            "Not well yet"
+        } else {
+            "Not over"
+        };
+        statement(
+            format!("{verdict}{when}. {sentence}").trim_end().to_owned(),
+            rows.iter().copied().chain([self.first_last_seq[1]]),
+        )
+    }
+
+    /// `Outage of 6 minutes 12 seconds, from 00:06:33 to 00:12:46 UTC`.
+    fn describe_outage(&self, outage: &OutageSpan) -> String {
+        let from = self.format_time(outage.from_ms);
+        let duration = format_duration(outage.duration_ms);
+        let ongoing = self.ended_ms.is_none() && outage.until_ms >= self.input.until_ms;
+        let until = self.format_time(outage.until_ms);
+        match (outage.count, ongoing) {
+            (1, false) => format!("Outage of {duration}, from {from} to {until} UTC"),
+            (1, true) => format!("Outage since {from} UTC, for {duration} so far"),
+            (count, _) => format!("{count} outages from {from} to {until} UTC, {duration} in all"),
+        }
+    }
+
+    fn impact(&self, periods: &[StatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
+        let lines = outages.iter().take(MAX_LISTED_OUTAGES);
+        let lines = lines.map(|outage| {
+            statement(format!("{}: {}", self.describe_outage(outage), quoted(outage.sentence())), outage.rows.clone())
+        });
+        let mut lines: Vec<ReportStatement> = lines.collect();
+        if outages.len() > MAX_LISTED_OUTAGES {
+            let merged = OutageSpan::merge(&outages[MAX_LISTED_OUTAGES..]);
+            lines.push(statement(format!("Then {}", self.describe_outage(&merged)), merged.rows));
+        }
+        let flaps = self.findings.iter().filter(|(key, raised)| raised.intermittent && fails_requests(key));
+        let flaps: Vec<i64> = flaps.map(|(_, raised)| raised.seq).collect();
+        if outages.is_empty() && !flaps.is_empty() {
+            lines.push(statement(
+                "No outage lasted, but requests failed again and again, for seconds".to_owned(),
+                flaps,
+            ));
+        } else if outages.is_empty() {
+            let gaps = if periods.iter().any(|period| period.level.is_none()) { ", as far as defib saw" } else { "" };
+            let available = format!("People could use the cluster all the time{gaps}");
+            lines.push(statement(
+                if was_observed(periods) { available } else { AVAILABILITY_UNKNOWN.to_owned() },
+                self.first_last_seq,
+            ));
+        }
+        let degraded = periods.iter().filter(|period| period.level == Some(HealthLevel::Degraded));
+        let degraded_ms: i64 = degraded.map(|period| period.until_ms - period.from_ms).sum();
+        if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
+            let text = format!("Degraded for {}, mostly: {}", format_duration(degraded_ms), quoted(&period.sentence));
+            lines.push(statement(text, period.rows.clone()));
+        }
+        lines
+    }
+
+    /// Builds a state with all the incident's findings, each with the causes that were open at the same time.
+    fn merged_state(&self) -> ClusterStateJson {
+        let graph = history::causal_graph(&self.findings, self.input.context);
+        let were_concurrent =
+            |key: &FindingKey, cause: &FindingKey| self.concurrent.contains(&(key.clone(), cause.clone()));
+        let explained = |key| graph.causes(key).iter().filter(|cause| were_concurrent(key, cause)).cloned().collect();
+        let findings =
+            self.findings.iter().filter_map(|(key, raised)| history::to_engine_finding(key, raised, explained(key)));
+        let root = self.root.as_ref().and_then(|root| restore::parse_finding_key(&root.finding, &root.scope));
+        let status = ClusterStatus {
+            findings: findings.collect(),
+            incidents: root
+                .map(|root| synthetic_incident(root, self.findings.keys().cloned().collect()))
+                .into_iter()
+                .collect(),
+            ..history::empty_status(self.input.context, self.began_ms)
+        };
+        api::build_cluster_state(StateContext::without_daemon(self.input.context, status.now), Some(&status))
+    }
+
+    /// The root with its evidence.
+    fn cause(&self) -> ReportStatement {
+        let Some(root) = &self.root else {
+            return statement("The journal no longer says what the cause was".to_owned(), self.first_last_seq);
+        };
+        let cause = self.merged_state().headline.cause.unwrap_or_else(|| self.root_title(root));
+        statement(cause, self.raising_rows(&root.finding))
+    }
+
+    /// The tree of causes; empty if there is only one finding.
+    fn cause_chain(&self) -> Vec<ReportStatement> {
+        let state = self.merged_state();
+        let keys: Vec<FindingKeyJson> = self.findings.keys().map(FindingKeyJson::from).collect();
+        let trees = state.cause_trees(&keys);
+        let mut lines = Vec::new();
+        trees.iter().for_each(|branch| self.push_subtree(branch, 0, &mut lines));
+        if lines.len() > 1 { lines } else { Vec::new() }
+    }
+
+    fn push_subtree(&self, subtree: &CauseTree<'_>, depth: usize, lines: &mut Vec<ReportStatement>) {
+        let because = if depth > 0 { "because " } else { "" };
+        let above = if subtree.shown_above { " (see above)" } else { "" };
+        let text = format!("{because}{}{above}", subtree.title);
+        lines.push(ReportStatement { depth, ..statement(text, self.raising_rows(subtree.finding)) });
+        subtree.causes.iter().for_each(|cause| self.push_subtree(cause, depth + 1, lines));
+    }
+
+    /// The times and rows that are missing in the journal.
+    fn gaps(&self, periods: &[StatePeriod]) -> Vec<ReportStatement> {
+        let mut lines = Vec::new();
+        for period in periods.iter().filter(|period| period.level.is_none()) {
+            let from = self.format_time(period.from_ms);
+            let until = self.format_time(period.until_ms);
+            let text = format!("defib saw nothing from {from} to {until} UTC, so nothing is known of that time");
+            lines.push(statement(text, period.rows.clone()));
+        }
+        if !self.input.damaged.is_empty() {
+            let text =
+                "These rows of the journal are damaged, and left out here: `defib history` shows those around them";
+            lines.push(statement(text.to_owned(), self.input.damaged.iter().copied()));
+        }
+        lines
+    }
+}
+
+/// Picks the incident's root cause from those in the journal. While the incident is at its worst, this is the latest
+/// root cause. Afterwards it is the one that lasted longest at the worst level.
+fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
+    // Each root with its node, the level of the incident at that time, and how long the root lasted at that level.
+    let mut roots: Vec<(FindingKeyJson, Option<HealthLevel>, i64)> = Vec::new();
+    let mut changes = Vec::new();
+    JournalHistory::replay(input.rows, |replayed, at_ms, _| {
+        changes.push((at_ms, replayed.cluster(&input.context.cluster.name).root_cause(input.incident)));
+    });
+    let ends = changes.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([input.until_ms]);
+    for ((from_ms, root), until_ms) in changes.iter().zip(ends) {
+        let Some((root, level)) = root else { continue };
+        let lasted_ms = until_ms.saturating_sub(*from_ms);
+        match roots.iter_mut().find(|(known, severity, _)| known.finding == root.finding && severity == level) {
+            Some((_, _, known_ms)) => *known_ms += lasted_ms,
+            None => roots.push((root.clone(), *level, lasted_ms)),
+        }
+    }
+    // When the cause is gone, the remaining findings have another root, which may last longer at a lower level.
+    let (longest, worst, longest_ms) = roots.iter().max_by_key(|(_, severity, lasted_ms)| (*severity, *lasted_ms))?;
+    if let Some((_, Some((newest, level)))) = changes.pop()
+        && level == *worst
+    {
+        return Some(newest);
+    }
+    // A cause that was the root only for a moment does not explain a long outage.
+    let is_underlying = |(root, _, lasted_ms): &&(FindingKeyJson, Option<HealthLevel>, i64)| {
+        is_underlying_cause(&root.finding, &longest.finding) && lasted_ms.saturating_mul(4) >= *longest_ms
+    };
+    Some(roots.iter().find(is_underlying).map_or(longest, |(root, ..)| root).clone())
+}
+
+/// Builds an incident with only these findings.
+fn synthetic_incident(root: FindingKey, findings: BTreeSet<FindingKey>) -> incident::Incident {
+    let opened = MonotonicTime(0);
+    let state = IncidentState::Open;
+    incident::Incident {
+        id: String::new(),
+        opened_at: opened,
+        root,
+        findings,
+        state,
+        open_count: 1,
+        first_opened_at: opened,
+    }
+}
+
+/// A sentence of `defib status`, in quotation marks.
+fn quoted(sentence: &str) -> String {
+    format!("\"{}\"", sentence.trim_end_matches('.'))
+}
+
+/// Whether API requests fail while this finding is open. A failed scheduler does not fail any.
+fn fails_requests(key: &FindingKey) -> bool {
+    diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class.is_failure() && rule.component <= Component::Apiserver)
+}
+
+/// Whether the state of the cluster is known for any of this time.
+fn was_observed(periods: &[StatePeriod]) -> bool {
+    periods.iter().any(|period| period.level.is_some())
+}
+
+/// The longest period at this level.
+fn longest_period(periods: &[StatePeriod], level: HealthLevel) -> Option<&StatePeriod> {
+    let matching = periods.iter().filter(|period| period.level == Some(level));
+    matching.max_by_key(|period| period.until_ms - period.from_ms)
+}
+
+fn node_name(key: &FindingKey) -> Option<&str> {
+    key.subject.node().map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests;

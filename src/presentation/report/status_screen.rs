@@ -1,0 +1,583 @@
+//! Renders one cluster on one screen: its state and root cause first, then what blocks a recovery, and the next command
+//! last.
+//!
+//! The same code renders a one-shot check (`check`) and the daemon's state (`status`, `explain`, `recover`). Anything
+//! that is identical on several nodes is shown once. A color always comes with a symbol: ✗ and ▼ are unhealthy, ✓ is
+//! healthy, ? is unknown.
+
+mod cause_tree;
+mod layer_table;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+pub(crate) use cause_tree::CauseTree;
+use defib_engine::diagnosis;
+use defib_engine::time::HumanDuration;
+use defib_system::wall_clock;
+
+use super::blocked;
+use super::page::{PageList, TerminalPage};
+use crate::api::{
+    CheckReport, ClusterStateJson, FindingKeyJson, HINT_SEPARATOR, HealthLevel, OpenFindingJson, PlaybookPlanJson,
+    RestorePlanJson, SIMULATION_NOTICE, StateSource, UnknownFindingJson, UnknownReasonJson, group_by_key,
+};
+use crate::report::line;
+
+const MAX_CHECK_LINES: usize = 30;
+/// The column at which the text after a label begins.
+const TEXT_COLUMN: usize = 10;
+/// Number of steps that a full screen always keeps. `explain` shows all of them.
+const MIN_STEPS: usize = 2;
+/// How many of the risks that a one-shot check cannot evaluate are named.
+const MAX_UNCHECKED_NAMED: usize = 6;
+
+impl ClusterStateJson {
+    /// Adds the first lines of every screen: the state, who is affected, the cause, the steps, and what defib is doing.
+    fn push_header(&self, invocation: &str, page: &mut TerminalPage) {
+        self.push_summary(invocation, page);
+        self.push_activity(invocation, page);
+        if let Some(ack) = &self.acknowledgement {
+            page.push_indented(
+                &with_label("seen", &format!("by {} at {}", ack.name, wall_clock::format_time(ack.at_ms)), invocation),
+                TEXT_COLUMN,
+            );
+        }
+        self.push_context(page);
+    }
+
+    /// Adds the cluster's state, who is affected, the cause, and the operator's steps.
+    fn push_summary(&self, invocation: &str, page: &mut TerminalPage) {
+        if self.simulated {
+            page.push_line(SIMULATION_NOTICE);
+        }
+        page.push_line(&self.status_line());
+        if let Some(affected) = &self.headline.affected {
+            page.push_indented(&with_label("affects", affected, invocation), TEXT_COLUMN);
+        }
+        if let Some(full_cause) = self.cause_summary()
+            && let Some(cause) = self.format_cause(&[])
+        {
+            page.push_with_short_form(
+                &with_label("why", &full_cause, invocation),
+                &with_label("why", &cause, invocation),
+                TEXT_COLUMN,
+            );
+        }
+        for problem in &self.headline.other_problems {
+            page.push_indented(&with_label("also", problem, invocation), TEXT_COLUMN);
+        }
+        let numbered = self.headline.next_steps.len() > 1;
+        let mut further_steps = PageList::new("", "steps");
+        for (number, step) in (1..).zip(&self.headline.next_steps) {
+            let label = format!(
+                "{:<5}{}",
+                if number == 1 { "you" } else { "" },
+                if numbered { format!("{number}.") } else { String::new() }
+            );
+            let text = with_label(&label, step, invocation);
+            if number <= MIN_STEPS {
+                page.push_indented(&text, TEXT_COLUMN);
+            } else {
+                further_steps.push_indented(&text, TEXT_COLUMN);
+            }
+        }
+        page.push_priority_list(further_steps);
+    }
+
+    /// Returns a one-line summary of the workers, if any is lost or recently was.
+    pub(crate) fn unstable_workers(&self) -> Option<String> {
+        if let Some(recorded) = self.recorded() {
+            return recorded.workers.clone();
+        }
+        let workers = self.workers.as_ref()?;
+        if workers.lost.is_empty() && workers.recovered.is_empty() {
+            return None;
+        }
+        Some(workers.summary_line())
+    }
+
+    /// Adds the workers, recent changes, the owner and the runbook.
+    fn push_context(&self, page: &mut TerminalPage) {
+        if let Some(workers) = self.unstable_workers() {
+            page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN);
+        }
+        if let Some(changed) = &self.headline.recent_changes {
+            page.push_first_line(&format!("  changed {changed}"), TEXT_COLUMN);
+        }
+        // Not wrapped, so that URLs can be copied.
+        for (label, value) in self.headline.contacts() {
+            page.push_unwrapped(&format!("  {:<8}{value}", label.to_lowercase()));
+        }
+    }
+
+    /// `✗ OUTAGE prod for 12s: Nothing can be written: etcd has no quorum.`
+    pub(crate) fn status_line(&self) -> String {
+        let (state, title, sentence) = self.headline.summary();
+        let when = match &self.headline.since_ms {
+            Some(since) if self.source != StateSource::OneOffCheck => format!(" for {}", self.elapsed_since(*since)),
+            None if self.source != StateSource::OneOffCheck => {
+                format!(" at {}", wall_clock::format_time(self.as_of_ms))
+            }
+            _ => String::new(),
+        };
+        format!("{} {} {}{when}: {sentence}", state.symbol(), title.to_uppercase(), self.cluster)
+    }
+
+    fn elapsed_since(&self, since_ms: i64) -> HumanDuration {
+        HumanDuration(Duration::from_millis(u64::try_from(self.as_of_ms.saturating_sub(since_ms)).unwrap_or(0)))
+    }
+
+    fn push_activity(&self, invocation: &str, page: &mut TerminalPage) {
+        let visible = match self.source {
+            // No daemon is running. But a harm will block the next one too.
+            StateSource::Journal(_) => self.harm.is_some(),
+            StateSource::Daemon | StateSource::OneOffCheck => {
+                self.headline.state != HealthLevel::Healthy || self.run.is_some()
+            }
+        };
+        if visible {
+            page.push_indented(&with_label("defib", &self.headline.activity, invocation), TEXT_COLUMN);
+        }
+    }
+
+    /// Returns the confidence, the cause with its measurements, and its effects up to the visible outage.
+    pub(crate) fn cause_summary(&self) -> Option<String> {
+        self.format_cause(&self.effects())
+    }
+
+    fn format_cause(&self, effects: &[FindingKeyJson]) -> Option<String> {
+        let cause = self.headline.cause.as_deref()?;
+        let (cause, hint) = cause.split_at(cause.rfind(HINT_SEPARATOR).unwrap_or(cause.len()));
+        let confidence =
+            self.headline.confidence.as_ref().map_or_else(String::new, |confidence| format!("({confidence}) "));
+        let effects = effects.iter().map(|key| format!(" → {}", finding_title(&key.finding, &[node_name(key)])));
+        Some(format!("{confidence}{cause}{}{hint}", effects.collect::<String>()))
+    }
+
+    /// The findings from the root to the outage. The first line already names the outages.
+    pub fn effects(&self) -> Vec<FindingKeyJson> {
+        if let Some(recorded) = self.recorded() {
+            return recorded.effects.iter().map(FindingKeyJson::from).collect();
+        }
+        let is_intermediate = |key: &&FindingKeyJson| {
+            self.findings.iter().any(|finding| finding.key == **key && finding.class != "outage")
+        };
+        self.causal_path().into_iter().filter(is_intermediate).cloned().collect()
+    }
+
+    /// Whether the finding is the root, or the same finding on another node.
+    fn is_root(&self, finding: &OpenFindingJson) -> bool {
+        self.root.as_ref().is_some_and(|root| finding.key.finding == root.finding && finding.explained_by.is_empty())
+    }
+
+    /// Returns the shortest path from a root cause to the most severe finding, without the root.
+    fn causal_path(&self) -> Vec<&FindingKeyJson> {
+        let last_of_class = |class: &str| self.findings.iter().rposition(|finding| finding.class == class);
+        let Some(worst) = last_of_class("outage").or_else(|| last_of_class("degraded")) else { return Vec::new() };
+        let mut effects: BTreeMap<usize, Option<usize>> = BTreeMap::from([(worst, None)]);
+        let mut queue = VecDeque::from([worst]);
+        while let Some(index) = queue.pop_front() {
+            if self.is_root(&self.findings[index]) {
+                let effect = |index: &usize| effects.get(index).copied().flatten();
+                return std::iter::successors(effect(&index), effect).map(|index| &self.findings[index].key).collect();
+            }
+            for cause in &self.findings[index].explained_by {
+                if let Some(cause) = self.findings.iter().position(|finding| finding.key == *cause)
+                    && !effects.contains_key(&cause)
+                {
+                    effects.insert(cause, Some(index));
+                    queue.push_back(cause);
+                }
+            }
+        }
+        Vec::new()
+    }
+
+    /// Lists the findings that match `filter`, one sentence each. A finding that no lower layer explains is followed by
+    /// the operator's steps.
+    fn findings_list(
+        &self,
+        invocation: &str,
+        heading: &'static str,
+        noun: &'static str,
+        filter: impl Fn(&OpenFindingJson) -> bool,
+    ) -> PageList {
+        let mut list = PageList::new(heading, noun);
+        let matching = self.findings.iter().filter(|finding| filter(finding));
+        let groups = group_by_key(matching.map(|finding| ((finding.key.finding.as_str(), finding.flapping), finding)));
+        for ((name, intermittent), group) in groups {
+            let Some(first) = group.first() else { continue };
+            let nodes: Vec<&str> = group.iter().map(|finding| node_name(&finding.key)).collect();
+            let causes = self.nearest_causes(&group);
+            let because = if causes.is_empty() { String::new() } else { format!("; because of {}", causes.join(", ")) };
+            let since = match group.iter().map(|finding| finding.since_ms).min() {
+                _ if intermittent => ", comes and goes".to_owned(),
+                Some(since) if self.source != StateSource::OneOffCheck => {
+                    format!(", for {}", self.elapsed_since(since))
+                }
+                _ => String::new(),
+            };
+            let sign = if intermittent { "!" } else { class_symbol(&first.class) };
+            let title = finding_title(name, &nodes);
+            // The first lines already have the root's evidence.
+            let text = if self.is_root(first) { String::new() } else { format!(": {}", first.text) };
+            list.push(&format!("  {sign} {title} [{name}]{since}{text}{because}"));
+            if !intermittent {
+                for step in self.further_steps(&group) {
+                    list.push_indented(&format!("      → {}", with_invocation(step, invocation)), 8);
+                }
+            }
+        }
+        list
+    }
+
+    /// Returns the operator's steps for one finding on several nodes, without those that the header shows.
+    fn further_steps<'a>(&self, group: &[&'a OpenFindingJson]) -> Vec<&'a String> {
+        let Some(first) = group.first() else { return Vec::new() };
+        // A fault with a cause in a lower layer is repaired there.
+        let is_in_other_layer = |cause: &FindingKeyJson| {
+            self.findings.iter().any(|finding| finding.key == *cause && finding.layer != first.layer)
+        };
+        if first.explained_by.iter().any(is_in_other_layer) {
+            return Vec::new();
+        }
+        // Operators are not sent to a node that defib is repairing.
+        let is_being_repaired = |finding: &OpenFindingJson| {
+            self.run.as_ref().is_some_and(|run| run.repairs && run.node == finding.key.scope)
+        };
+        let Some(unrepaired) = group.iter().copied().find(|finding| !is_being_repaired(finding)) else {
+            return Vec::new();
+        };
+        let is_shown = |step: &str| self.headline.next_steps.iter().any(|shown| shown.ends_with(step));
+        unrepaired.next_steps.iter().filter(|step| !is_shown(step)).collect()
+    }
+
+    /// The direct causes of these findings, without the causes of those causes.
+    fn nearest_causes<'a>(&'a self, findings: &[&'a OpenFindingJson]) -> Vec<&'a str> {
+        let causes: BTreeSet<&FindingKeyJson> = findings.iter().flat_map(|finding| &finding.explained_by).collect();
+        let find_open = |key: &FindingKeyJson| self.findings.iter().find(|finding| finding.key == *key);
+        let indirect: BTreeSet<&str> = causes
+            .iter()
+            .filter_map(|key| find_open(key))
+            .flat_map(|finding| &finding.explained_by)
+            .map(|cause| cause.finding.as_str())
+            .collect();
+        let names: BTreeSet<&str> = causes.iter().map(|key| key.finding.as_str()).collect();
+        names.into_iter().filter(|name| !indirect.contains(name)).collect()
+    }
+
+    fn unchecked_list(&self) -> PageList {
+        let mut list = PageList::new("", "findings that cannot be checked");
+        self.unchecked_outages().iter().for_each(|text| list.push(&format!("  ? {text}")));
+        list
+    }
+
+    /// Returns the outages that cannot be ruled out, one text per reason.
+    pub(crate) fn unchecked_outages(&self) -> Vec<String> {
+        if let Some(recorded) = self.recorded() {
+            return recorded.unchecked.clone();
+        }
+        if self.cut_off {
+            return vec!["nothing can be checked while defib is cut off".to_owned()];
+        }
+        let unknowns = self.unknown.iter().filter(|unknown| unknown.is_degraded_or_worse());
+        let text = |(reason, group): (&str, Vec<&UnknownFindingJson>)| {
+            let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
+            let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
+            let scopes = Vec::from_iter(scopes).join(" ");
+            match (findings.len(), findings.first()) {
+                (1, Some(finding)) => format!("{scopes}: {finding} cannot be checked: {}", group[0].message),
+                (count, _) => format!("{scopes}: {count} findings cannot be checked: {reason}"),
+            }
+        };
+        group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown))).into_iter().map(text).collect()
+    }
+
+    fn playbook_list(&self) -> PageList {
+        let mut list = PageList::new("PLAYBOOKS", "groups of playbooks");
+        self.playbook_lines().iter().for_each(|text| list.push(&format!("  {text}")));
+        list
+    }
+
+    /// Playbooks that would run, and what blocks the others: the nearest first.
+    pub(crate) fn playbook_lines(&self) -> Vec<String> {
+        if let Some(recorded) = self.recorded() {
+            return recorded.playbooks.clone();
+        }
+        let mut lines = Vec::new();
+        let is_running = |plan: &&PlaybookPlanJson| {
+            self.run.as_ref().is_some_and(|run| (&run.playbook, &run.node) == (&plan.playbook, &plan.node))
+        };
+        let expected = || self.decisions.iter().filter(|plan| !plan.inapplicable && !is_running(plan));
+        let ready = expected().filter(|plan| plan.would_run).map(|plan| {
+            let blockers: Vec<_> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
+            ((plan.playbook.as_str(), blockers.join("; ")), plan.node.as_str())
+        });
+        for ((playbook, blockers), nodes) in group_by_key(ready) {
+            let blockers = if blockers.is_empty() { blockers } else { format!("; only {blockers}") };
+            lines.push(format!("ready    {playbook} {}{blockers}", nodes.join(" ")));
+        }
+        let blocked_plans = expected().filter(|plan| !plan.would_run);
+        let blocked_plans =
+            blocked_plans.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+        lines.extend(blocked::lines_by_blocker(blocked_plans).iter().map(|text| format!("blocked  {text}")));
+        lines
+    }
+}
+
+/// Renders the `check` screen. `daemon_running`: a daemon is running on this host.
+pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool) -> Vec<String> {
+    let state = &report.state;
+    let mut page = TerminalPage::new(MAX_CHECK_LINES);
+    let unhealthy = !matches!(report.state.headline.state, HealthLevel::Healthy | HealthLevel::Risk);
+    state.push_header(invocation, &mut page);
+    if let Some(reason) = &state.observe_only_reason {
+        page.push_line(&format!("  only observed: {reason}"));
+    }
+    page.list(state.causes_and_effects(invocation));
+    state.push_layer_table(&mut page);
+    page.list(state.unchecked_list());
+    if unhealthy {
+        state.push_visibility_findings(&mut page);
+    }
+    if state.route.direct
+        && let Some(target) = state.route.describe_access()
+    {
+        page.push_indented(&format!("ROUTE      use {target} directly: the VIP fails"), 11);
+    }
+    page.list(state.playbook_list());
+    state.risks_and_advice(invocation).into_iter().for_each(|list| page.list(list));
+    page.push_omission_note("; --output json shows all");
+    page.push_line("");
+    if !unhealthy {
+        push_unchecked_risks(report, &mut page);
+    }
+    for missing in &report.missing {
+        page.push_indented(
+            &format!("? no `{}:` in defib.yaml. It would add {}.", missing.credential, missing.enables),
+            TEXT_COLUMN,
+        );
+    }
+    page.push_line(&probe_summary(report));
+    let (command, takes_cluster, description) = next_command(report, daemon_running);
+    let cluster = if takes_cluster && report.has_other_clusters {
+        format!(" --cluster {}", state.cluster)
+    } else {
+        String::new()
+    };
+    page.push_command(&format!("NEXT  {invocation} {command}{cluster}"));
+    page.push_line(&format!("      {description}"));
+    page.into_lines()
+}
+
+/// Renders the `status` screen for one cluster, with the daemon's `notices`, in at most `max_lines` lines.
+pub fn render_status(state: &ClusterStateJson, notices: &[String], invocation: &str, max_lines: usize) -> Vec<String> {
+    let mut page = TerminalPage::new(max_lines);
+    state.push_header(invocation, &mut page);
+    notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
+    if let Some(plan) = &state.restore_plan {
+        let hint = plan.source_node.as_ref().map(|_| " If that is impossible, `defib explain` shows how to restore.");
+        page.push_indented(
+            &with_label("etcd", &format!("{}{}", plan.first_step, hint.unwrap_or_default()), invocation),
+            TEXT_COLUMN,
+        );
+    }
+    if !matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
+        state.push_layer_table(&mut page);
+        page.list(state.unchecked_list());
+        page.list(state.playbook_list());
+    }
+    page.push_omission_note("");
+    page.into_lines()
+}
+
+/// Renders the `explain` screen: like `status`, but with every finding and no line limit.
+pub fn render_explain(state: &ClusterStateJson, notices: &[String], invocation: &str) -> Vec<String> {
+    let mut page = TerminalPage::new(usize::MAX);
+    state.push_header(invocation, &mut page);
+    notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
+    if let Some(plan) = &state.restore_plan {
+        push_restore_plan(plan, &mut page);
+    }
+    page.list(state.causes_and_effects(invocation));
+    if !matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
+        state.push_layer_table(&mut page);
+    }
+    page.list(state.unchecked_list());
+    state.risks_and_advice(invocation).into_iter().for_each(|list| page.list(list));
+    page.into_lines()
+}
+
+/// Renders only the header, for `recover`, with the daemon's `notices`. `omit_activity` omits what defib is doing by
+/// itself.
+pub fn render_header(
+    state: &ClusterStateJson,
+    notices: &[String],
+    invocation: &str,
+    omit_activity: bool,
+) -> Vec<String> {
+    let mut page = TerminalPage::new(usize::MAX);
+    state.push_summary(invocation, &mut page);
+    if !omit_activity {
+        state.push_activity(invocation, &mut page);
+    }
+    state.push_context(&mut page);
+    notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
+    if let Some(plan) = &state.restore_plan {
+        push_restore_plan(plan, &mut page);
+    }
+    page.into_lines()
+}
+
+/// How an operator would restore etcd. The commands are never wrapped.
+fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
+    page.push_line("");
+    plan.render_summary(wall_clock::format_date_time).iter().for_each(|text| page.push_indented(text, 8));
+    for step in &plan.commands {
+        page.push_indented(&format!("    # {}", step.purpose), 6);
+        page.push_unwrapped(&format!("    {}", step.command));
+    }
+}
+
+impl ClusterStateJson {
+    fn causes_and_effects(&self, invocation: &str) -> PageList {
+        let is_relevant = |finding: &OpenFindingJson| finding.is_degraded_or_worse() || self.explains_loss(finding);
+        self.findings_list(invocation, "CAUSES AND EFFECTS, the lowest layer first", "findings", is_relevant)
+    }
+
+    /// Adds the findings that keep defib from observing part of the cluster. They are always shown, because nothing
+    /// else says why something is unknown. During an outage there is no room for their steps.
+    fn push_visibility_findings(&self, page: &mut TerminalPage) {
+        for finding in self.findings.iter().filter(|finding| diagnosis::limits_visibility(&finding.key.finding)) {
+            page.push_line(&format!("! {} [{}]", finding.text, finding.key.finding));
+        }
+    }
+
+    /// Risks that explain no loss, and advice.
+    fn risks_and_advice(&self, invocation: &str) -> [PageList; 2] {
+        let risk = |finding: &OpenFindingJson| finding.class == "risk" && !self.explains_loss(finding);
+        [
+            self.findings_list(invocation, "RISKS", "risks", risk),
+            self.findings_list(invocation, "ADVICE", "advice", |finding| finding.class == "advice"),
+        ]
+    }
+
+    /// Whether a risk explains a loss. Such a risk is listed with the causes.
+    fn explains_loss(&self, risk: &OpenFindingJson) -> bool {
+        let mut lost = self.findings.iter().filter(|finding| finding.is_degraded_or_worse());
+        let same_rule = |cause: &FindingKeyJson| cause.finding == risk.key.finding;
+        risk.class == "risk" && lost.any(|finding| finding.explained_by.iter().any(same_rule))
+    }
+}
+
+/// The command to run next, whether it is about one cluster, and what it does.
+fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bool, &'static str) {
+    match report.state.headline.state {
+        HealthLevel::Healthy | HealthLevel::Risk if daemon_running => {
+            ("status", false, "shows what the running defib knows")
+        }
+        HealthLevel::Healthy | HealthLevel::Risk => ("run", false, "watches, and keeps a journal"),
+        HealthLevel::Outage | HealthLevel::Degraded
+            if !daemon_running && report.missing.iter().any(|missing| missing.credential == "talos") =>
+        {
+            ("run", false, "watches the cluster while you repair it, and tells when it works again")
+        }
+        HealthLevel::Outage | HealthLevel::Degraded if report.state.decisions.iter().any(|plan| plan.would_run) => {
+            ("recover", true, "shows the plan, and asks before it does anything")
+        }
+        HealthLevel::Outage | HealthLevel::Degraded => {
+            ("recover --dry-run", true, "shows every check of every playbook, does nothing")
+        }
+        HealthLevel::Unknown => ("check -o json", false, "shows every probe, every check and every figure"),
+    }
+}
+
+/// Summarizes a one-shot check: how many probes ran, and their outcomes.
+fn probe_summary(report: &CheckReport) -> String {
+    let count = |outcome: fn(&str) -> bool| report.probes.iter().filter(|probe| outcome(&probe.outcome)).count();
+    let healthy = count(|outcome| outcome == "healthy");
+    let unknown = count(|outcome| outcome == "unknown");
+    format!(
+        "Seen once, at {}: {} probes, {healthy} ok, {} failed, {unknown} unknown. Nothing was changed.",
+        wall_clock::format_date_time(report.at_ms),
+        report.probes.len(),
+        report.probes.len() - healthy - unknown,
+    )
+}
+
+/// Adds a line for the risks that a one-shot check could not evaluate, so that they are not mistaken for healthy.
+fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
+    let unchecked: BTreeSet<_> = report
+        .state
+        .unknown
+        .iter()
+        .filter(|unknown| !unknown.is_degraded_or_worse())
+        .map(|unknown| unknown.key.finding.as_str())
+        .collect();
+    let verb = match unchecked.len() {
+        0 => return,
+        1 => "risk is",
+        _ => "risks are",
+    };
+    let listed: Vec<_> = unchecked.iter().take(MAX_UNCHECKED_NAMED).copied().collect();
+    let more = if unchecked.len() > listed.len() { ", …" } else { "" };
+    page.push_line(&format!("? {} {verb} not judged by one look: {}{more}", unchecked.len(), listed.join(", ")));
+}
+
+/// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
+fn common_reason(unknown: &UnknownFindingJson) -> &str {
+    match unknown.reason.innermost() {
+        UnknownReasonJson::NotConfigured { text, .. } => {
+            text.as_deref().unwrap_or("defib.yaml gives no credential for them")
+        }
+        // A fault on defib's side is the same for every probe.
+        UnknownReasonJson::LocalError { text, .. } => text,
+        // An older daemon sends no text.
+        UnknownReasonJson::Failed { text, failure, .. } => {
+            if text.is_empty() {
+                failure
+            } else {
+                text
+            }
+        }
+        _ => &unknown.message,
+    }
+}
+
+fn class_symbol(class: &str) -> &'static str {
+    match class {
+        "outage" | "degraded" => "✗",
+        "risk" => "!",
+        _ => "i",
+    }
+}
+
+/// Prefixes `text` with `label`, in the label column.
+fn with_label(label: &str, text: &str, invocation: &str) -> String {
+    format!("  {label:<8}{}", with_invocation(text, invocation))
+}
+
+/// The node; empty for a finding about the cluster.
+fn node_name(key: &FindingKeyJson) -> &str {
+    if key.scope == "cluster" { "" } else { &key.scope }
+}
+
+/// Returns a finding's title for these nodes, or only its name if this version does not know the rule.
+pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
+    let nodes: Vec<&str> = nodes.iter().copied().filter(|node| !node.is_empty()).collect();
+    match diagnosis::find_rule(finding) {
+        Some(rule) => rule.render_title(&nodes),
+        None => {
+            line::finding_label(finding, if nodes.is_empty() { "cluster".to_owned() } else { nodes.join(" ") }.as_str())
+        }
+    }
+}
+
+/// Replaces `defib ` in backticked commands with the actual invocation, so that they run as printed.
+pub fn with_invocation(text: &str, invocation: &str) -> String {
+    text.replace("`defib ", &format!("`{invocation} "))
+}
+
+#[cfg(test)]
+mod tests;

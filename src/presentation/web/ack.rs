@@ -1,0 +1,88 @@
+//! `/seen/TICKET`: the acknowledgement link in a notification.
+//!
+//! Chat clients fetch links for previews, so a GET only shows a form. The first POST acknowledges the outage, and later
+//! requests show who did. The ticket is the only credential, and it allows nothing else (`notify::acknowledge`).
+
+use std::time::Duration;
+
+use defib_formats::sanitize;
+use defib_system::wall_clock;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use maud::{DOCTYPE, Markup, html};
+
+use super::guard::{self, FormData, RequestGuard};
+use super::{HttpResponse, assets, text_response};
+use crate::hub::StatusHub;
+use crate::notify::acknowledge::{ACK_LABEL, ACK_PATH, sanitize_name};
+
+/// How long the form may take to arrive.
+const FORM_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn is_ack_path(path: &str) -> bool {
+    path.starts_with(ACK_PATH)
+}
+
+/// Handles a request for an acknowledgement link.
+pub(super) async fn respond(hub: &StatusHub, guard: &RequestGuard, head: &Parts, body: Incoming) -> HttpResponse {
+    let mut response = match guard.check_host(&head.headers) {
+        Ok(()) => handle_ack(hub, head, body).await,
+        Err(error) => text_response(StatusCode::MISDIRECTED_REQUEST, "text/plain; charset=utf-8", format!("{error}\n")),
+    };
+    guard::add_security_headers(response.headers_mut());
+    response
+}
+
+async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpResponse {
+    let tickets = head.uri.path().trim_start_matches(ACK_PATH);
+    if head.method == Method::POST {
+        let read = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, guard::MAX_FORM_BYTES).collect()).await;
+        let Ok(Ok(bytes)) = read else {
+            let content = html! { p { "The form is too large, or came too slowly. Go back, and try again." } };
+            return page_response(StatusCode::BAD_REQUEST, "Nothing was done", &content);
+        };
+        let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
+        hub.acknowledge(tickets, sanitize_name(form.get("name")).as_deref().unwrap_or("somebody with the link"));
+    }
+    let outages = hub.outages_for_tickets(tickets);
+    let clusters = outages.iter().map(|(cluster, _)| cluster.as_str()).collect::<Vec<_>>().join(", ");
+    if outages.iter().any(|(_, ack)| ack.is_none()) {
+        let form = html! {
+            p { "Reminders about this outage will stop, and everybody will see your name. The cluster is not changed." }
+            form method="post" {
+                p { label { "Your name " input type="text" name="name" maxlength="32" autocomplete="name" required; } }
+                p { button type="submit" { (ACK_LABEL) } }
+            }
+        };
+        return page_response(StatusCode::OK, &format!("Do you take care of {clusters}?"), &form);
+    }
+    let Some(ack) = outages.into_iter().find_map(|(_, ack)| ack) else {
+        let content = html! { p { "The outage is over, or has become worse. Look at the newest message." } };
+        return page_response(StatusCode::GONE, "This link has expired", &content);
+    };
+    let content = html! {
+        p { "Since " (wall_clock::format_date_time(ack.at_ms)) ". Reminders about this outage have stopped." }
+        p { a href="/" { "Open the dashboard" } }
+    };
+    page_response(StatusCode::OK, &format!("{} has seen the outage of {clusters}", ack.name), &content)
+}
+
+fn page_response(status: StatusCode, title: &str, main: &Markup) -> HttpResponse {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                meta name="robots" content="noindex";
+                title { (title) " · defib" }
+                link rel="stylesheet" href=(assets::asset_url("page.css"));
+            }
+            body { main #main { section.card { h1 { (title) } (main) } } }
+        }
+    };
+    text_response(status, "text/html; charset=utf-8", sanitize::escape_invisible(&page.into_string()).into_owned())
+}

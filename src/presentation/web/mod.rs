@@ -1,0 +1,153 @@
+//! The loopback TCP listener: `/metrics`, `/healthz` and `/readyz` (`monitoring`), and the dashboard (`site`). If
+//! configured, a second listener for other hosts serves only the monitoring endpoints (`scrape`).
+//!
+//! Limits: [`MAX_CONNECTIONS`] connections, with the oldest evicted for the newest (`connections`), so that slow
+//! clients never lock out a scrape; [`HEADER_TIMEOUT`] for a request head; [`MAX_CONNECTION_AGE`] for a whole
+//! connection; stalled writes (`write_timeout`); slow work (`workers`); form size (`guard`); and event streams
+//! (`events`).
+
+mod ack;
+mod archive;
+mod assets;
+mod connections;
+mod events;
+mod forms;
+mod guard;
+mod history;
+mod login;
+mod monitoring;
+mod openapi;
+mod page;
+pub mod routes;
+mod scrape;
+mod site;
+pub mod socket;
+mod workers;
+mod write_timeout;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connections::ConnectionLimiter;
+use defib_config::MetricsListenerConfig;
+pub use guard::RequestGuard;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+pub use login::LoginTokens;
+use metrics_exporter_prometheus::PrometheusHandle;
+pub use monitoring::MonitoringEndpoints;
+pub use page::render_state as page_of_state;
+pub use scrape::serve_metrics;
+pub use site::DashboardSite;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+
+/// Leaves room for scrapes, probes and users besides the event streams.
+const MAX_CONNECTIONS: usize = 4 * events::MAX_STREAMS;
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Every connection is closed after this time. Event streams reconnect automatically.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(10 * 60);
+
+/// Everything that the dashboard and the metrics need.
+#[derive(Debug)]
+pub struct WebListener {
+    /// The bound socket. It belongs to no runtime yet, because the serving thread has its own.
+    pub listener: std::net::TcpListener,
+    pub metrics: PrometheusHandle,
+    /// Which requests are accepted.
+    pub guard: RequestGuard,
+    /// Which browsers may submit commands.
+    pub logins: Arc<LoginTokens>,
+    /// The optional second listener, for scrapes from other hosts.
+    pub metrics_listen: Option<MetricsListenerConfig>,
+}
+
+impl WebListener {
+    /// Generates a new CSRF token. `names` are the dashboard's host names besides the loopback ones.
+    ///
+    /// # Errors
+    /// The listener's address is unavailable, or the system RNG fails.
+    pub fn new(listener: TcpListener, metrics: PrometheusHandle, names: &[String]) -> std::io::Result<WebListener> {
+        let address = listener.local_addr()?;
+        let guard = RequestGuard::new(address.ip(), names);
+        let guard = guard.ok_or_else(|| std::io::Error::other("the system gives no randomness"))?;
+        let logins = Arc::new(LoginTokens::new(address));
+        Ok(WebListener { listener: listener.into_std()?, metrics, guard, logins, metrics_listen: None })
+    }
+}
+
+/// Binds the listener.
+///
+/// # Errors
+/// The system's error.
+pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    TcpListener::bind(address).await
+}
+
+/// A response with a complete body or an event stream.
+type HttpResponse = routes::ApiResponse;
+
+/// Serves until it is dropped.
+pub async fn serve(listener: std::net::TcpListener, site: Arc<DashboardSite>) {
+    let listener = match TcpListener::from_std(listener) {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!(%error, "the dashboard and the metrics cannot be served"),
+    };
+    accept_loop(&listener, |stream| {
+        let site = Arc::clone(&site);
+        let handler = move |request| {
+            let site = Arc::clone(&site);
+            async move { site.respond(request).await }
+        };
+        serve_connection(write_timeout::WriteTimeoutStream::new(stream), handler)
+    })
+    .await;
+}
+
+/// Accepts connections forever.
+async fn accept_loop<C: Future<Output = ()> + Send + 'static>(
+    listener: &TcpListener,
+    connection: impl Fn(TcpStream) -> C,
+) {
+    let mut connections = ConnectionLimiter::new(MAX_CONNECTIONS);
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => connections.spawn(connection(stream)).await,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                // Most likely there are no file descriptors left, so other connections must end first.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+/// Serves HTTP/1 on one connection until it closes or times out.
+async fn serve_connection<A: Future<Output = HttpResponse>>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    handler: impl Fn(Request<Incoming>) -> A,
+) {
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let response = handler(request);
+        async move { Ok::<_, Infallible>(response.await) }
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .serve_connection(TokioIo::new(stream), service);
+    if let Ok(Err(error)) = tokio::time::timeout(MAX_CONNECTION_AGE, connection).await {
+        tracing::debug!(%error, "a connection to the listener ended badly");
+    }
+}
+
+fn text_response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+    let mut response = Response::new(Full::new(body.into()).boxed());
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}

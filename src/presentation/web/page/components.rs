@@ -1,0 +1,159 @@
+//! Small components shared by all sections: times, durations, symbols and commands.
+
+use std::time::Duration;
+
+use defib_engine::time::HumanDuration;
+use defib_system::wall_clock;
+use maud::{Markup, html};
+
+use super::PageAge;
+use crate::api::HealthLevel;
+
+/// Words that introduce a command to run when they directly precede it.
+const COMMAND_CUES: [&str; 6] = ["run", "read", "with", "from", "then", "("];
+
+pub(super) fn level_symbol(level: HealthLevel) -> Markup {
+    html! { span class={ "sign " (level) } { (level.symbol()) } }
+}
+
+/// Renders `03:11:52Z`, with the full date as `datetime` attribute and tooltip.
+pub(super) fn time(unix_ms: i64) -> Markup {
+    let full = wall_clock::format_date_time(unix_ms);
+    html! { time datetime=(full) title=(full) { (wall_clock::format_time(unix_ms)) } }
+}
+
+/// `2026-11-26`, in UTC.
+pub(super) fn date(unix_ms: i64) -> String {
+    wall_clock::format_date_time(unix_ms).split('T').next().unwrap_or_default().to_owned()
+}
+
+/// How long ago something was. In `live` sections the text is empty, because a script fills it in and updates it.
+pub(super) fn ago(unix_ms: i64, age: PageAge, live: bool) -> Markup {
+    let text = if live { String::new() } else { duration(time_between(unix_ms, age.as_of_ms)) };
+    html! { span.ago data-since=(unix_ms) { (text) } }
+}
+
+/// `2m30s`, in whole seconds.
+pub(super) fn duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        0 => "0s".to_owned(),
+        seconds => HumanDuration(Duration::from_secs(seconds)).to_string(),
+    }
+}
+
+/// `1 day`, `2 days`.
+pub(super) fn pluralize(count: i64, unit: &str) -> String {
+    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Capitalizes the first letter of a sentence, unless it starts with a product name.
+pub(super) fn capitalize(text: &str) -> String {
+    // Node names stay lowercase too. Most contain a digit or a hyphen.
+    let first = text.split(' ').next().unwrap_or_default();
+    let is_name = first.contains(|ch: char| ch.is_ascii_digit() || ch == '-' || ch == '.');
+    if is_name || ["defib", "etcd"].iter().any(|name| text.starts_with(name)) {
+        return text.to_owned();
+    }
+    let mut chars = text.chars();
+    let Some(initial) = chars.next() else { return String::new() };
+    initial.to_uppercase().chain(chars).collect()
+}
+
+/// Renders backticked spans as `<code>`.
+pub(super) fn inline_code(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
+/// Renders a cause. If it consists of `title` and evidence, the evidence goes below the title.
+pub(super) fn cause(cause: &str, title: &str) -> Markup {
+    let evidence = cause.strip_prefix(title).and_then(|rest| rest.strip_prefix(':'));
+    let (title, evidence) = evidence.map_or((cause, ""), |evidence| (title, evidence.trim_start()));
+    html! {
+        p.cause {
+            (inline_code(&capitalize(title)))
+            @if !evidence.is_empty() { span.spoken { ": " } span.evidence { (inline_code(evidence)) } }
+        }
+    }
+}
+
+/// Renders the operator's steps as a numbered list.
+pub(super) fn steps<'a>(items: impl IntoIterator<Item = &'a String>) -> Markup {
+    let items: Vec<&String> = items.into_iter().collect();
+    html! { @if !items.is_empty() { ol.steps { @for item in items { li { (step(item)) } } } } }
+}
+
+/// Renders one operator step. Commands after a colon, up to the end of the sentence, get a copy button, as do those
+/// that match [`is_instruction`]. Other code is only mentioned, and may be something that must not be run. A copyable
+/// command before a period or comma gets its own line, which replaces the punctuation.
+pub(super) fn step(text: &str) -> Markup {
+    let mut parts = text.split('`');
+    let mut before = parts.next().unwrap_or_default();
+    let mut fragments = vec![html! { (before) }];
+    let mut announced = false;
+    while let Some(code) = parts.next() {
+        let after = parts.next().unwrap_or_default();
+        let colon = before.trim_end().ends_with(':');
+        announced = colon || (announced && !before.contains('.'));
+        let copyable = (announced || is_instruction(before, code, after)) && code.contains(' ');
+        let after_punctuation = if copyable { after.strip_prefix(['.', ',']) } else { None };
+        fragments.push(html! {
+            @if copyable { (command(code, after_punctuation.is_some())) } @else { code { (code) } }
+            (after_punctuation.unwrap_or(after))
+        });
+        before = after;
+    }
+    html! { @for fragment in fragments { (fragment) } }
+}
+
+/// Whether the words around some code make it a command to type, as in "run `…`" or "`…` shows".
+fn is_instruction(before: &str, code: &str, after: &str) -> bool {
+    let sentence = before.rsplit(". ").next().unwrap_or_default().to_lowercase();
+    let has_cue = sentence.split_whitespace().next_back().is_some_and(|word| COMMAND_CUES.contains(&word));
+    let has_verb = [" shows", " prints", " runs"].iter().any(|word| after.starts_with(word));
+    let is_program =
+        code.split(' ').next().is_some_and(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '-'));
+    (has_cue || has_verb) && is_program && !["do not", "never"].iter().any(|phrase| sentence.contains(phrase))
+}
+
+/// Renders a command that scrolls instead of wrapping. The style sheet shows the copy button only if the script runs.
+pub(super) fn command(command: &str, own_line: bool) -> Markup {
+    html! {
+        span.command.alone[own_line] {
+            code tabindex="0" { (command) }
+            button.copy type="button" aria-label={ "Copy " (command) } title="Copy" {}
+        }
+    }
+}
+
+/// The time between two time stamps; zero if the second is earlier.
+pub(super) fn time_between(from_ms: i64, until_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(until_ms.saturating_sub(from_ms)).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_instructed_commands_are_copyable() {
+        let render = |text| step(text).into_string();
+        let own_line = render("Limit it: `qm set 201 --cpulimit 4`. Then wait.");
+        assert!(own_line.contains(r#"<span class="command alone"><code tabindex="0">qm set 201 --cpulimit 4</code>"#));
+        assert!(own_line.ends_with("</button></span> Then wait."), "{own_line}");
+        let inline = render("Restart it: `qm stop 1`, then `qm start 1`.");
+        assert!(
+            inline.matches("<button").count() == 2 && inline.contains("</span> then ") && inline.ends_with("</span>")
+        );
+        assert_eq!(render("Do not use `talosctl reset`."), "Do not use <code>talosctl reset</code>.");
+        assert_eq!(render("Set `bwlimit`."), "Set <code>bwlimit</code>.");
+        assert_eq!(render("Look: `qm list`. Do not use `qm destroy`.").matches("<button").count(), 1);
+        let buttons = |text| render(text).matches("<button").count();
+        assert_eq!(buttons("If not, run `kubeadm certs renew all`, with the ID from `qm list`."), 2);
+        assert_eq!(buttons("`defib explain` shows why."), 1);
+        assert_eq!(buttons("Do not run `qm destroy 1`. Start with `vm: 101`. `talosctl rotate-ca` fails."), 0);
+    }
+}

@@ -1,0 +1,116 @@
+//! The status grid: layers as rows from the bottom up, nodes as columns, and the VIP below them. Color marks only each
+//! node's worst cell, the root cause's row, and cluster-wide findings.
+
+use defib_engine::finding::StackLayer;
+use defib_system::wall_clock;
+use maud::{Markup, html};
+
+use super::{PageContext, live_section};
+use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_layer_fault};
+
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    // Without the API, nodes cannot report, so the worker status is stale.
+    let is_known = !matches!(ctx.state.headline.state, HealthLevel::Outage | HealthLevel::Unknown);
+    let workers = if is_known { ctx.state.workers.as_ref() } else { None };
+    let content = html! {
+        div.scroll tabindex="0" role="group" aria-label="Layers by node" {
+            table.grid {
+                thead {
+                    tr {
+                        th scope="col" { "layer" }
+                        @for node in &ctx.watched.nodes { th scope="col" { (node) } }
+                    }
+                }
+                tbody {
+                    @for layer in ctx.state.layers() { (layer_row(ctx, layer)) }
+                    (vip_row(ctx))
+                    @if !ctx.logs.is_empty() { (logs_row(ctx)) }
+                }
+            }
+        }
+        @if let Some(workers) = workers { p.quiet { "Workers: " (workers.summary_line()) "." } }
+    };
+    live_section("grid", "Where", &content)
+}
+
+fn layer_row(ctx: &PageContext<'_>, layer: StackLayer) -> Markup {
+    let nodes = &ctx.watched.nodes;
+    // A finding about the whole cluster belongs to no node's column.
+    let cluster_cell = ctx.state.cell(layer, "cluster");
+    let has_cluster_row = cluster_cell.level != HealthLevel::Healthy && ctx.state.is_evaluated();
+    let is_cause = cause_layer(ctx.state) == Some(layer);
+    html! {
+        tr {
+            th scope="row" rowspan=(1 + usize::from(has_cluster_row)) data-cause[is_cause] { (layer.name()) }
+            @for node in nodes {
+                (cell(&ctx.state.cell(layer, node), 1, is_cause || worst_layer(ctx, node) == Some(layer)))
+            }
+        }
+        @if has_cluster_row { tr.whole { (cell(&cluster_cell, nodes.len(), true)) } }
+    }
+}
+
+/// Returns the lowest layer of the root cause. `None` if defib is unsure or nothing is lost.
+fn cause_layer(state: &ClusterStateJson) -> Option<StackLayer> {
+    let root = state.root.as_ref()?;
+    let is_unsure = state.headline.confidence.as_deref() == Some(CauseConfidence::Unsure.name());
+    if is_unsure || state.headline.state < HealthLevel::Degraded {
+        return None;
+    }
+    state.layers().into_iter().chain([StackLayer::Vip]).find(|layer| is_layer_fault(&root.finding, *layer))
+}
+
+/// Returns the node's least healthy layer, the lowest among equals.
+fn worst_layer(ctx: &PageContext<'_>, node: &str) -> Option<StackLayer> {
+    ctx.state.layers().into_iter().rev().max_by_key(|layer| ctx.state.cell(*layer, node).level)
+}
+
+/// Renders a link to each node's logs, with the minute of its last line.
+fn logs_row(ctx: &PageContext<'_>) -> Markup {
+    html! {
+        tr {
+            th scope="row" { "logs" }
+            @for node in &ctx.watched.nodes {
+                @match ctx.logs.iter().find(|(name, _)| *name == node) {
+                    Some((_, (address, last_ms))) => td {
+                        a href=(address) title={ "last line in the minute after " (wall_clock::format_time(last_ms - last_ms % 60_000)) } {
+                            "read" span.spoken { " the logs of " (node) }
+                        }
+                    },
+                    None => td.elsewhere { "none" },
+                }
+            }
+        }
+    }
+}
+
+fn vip_row(ctx: &PageContext<'_>) -> Markup {
+    let Some(vip) = &ctx.state.vip else { return html! {} };
+    let vip_cell = ctx.state.cell(StackLayer::Vip, "cluster");
+    let nodes = &ctx.watched.nodes;
+    let holder = ctx.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
+    html! {
+        tr.vip {
+            th scope="row" title=(vip) data-cause[cause_layer(ctx.state) == Some(StackLayer::Vip)] { (StackLayer::Vip.name()) }
+            @if let Some(holder) = holder {
+                @for node in nodes {
+                    @if node == holder {
+                        (cell(&vip_cell, 1, true))
+                    } @else {
+                        td.elsewhere title={ (vip) " is not here" } { "–" }
+                    }
+                }
+            } @else {
+                (cell(&vip_cell, nodes.len(), true))
+            }
+        }
+    }
+}
+
+fn cell(cell: &StatusCell, columns: usize, worst: bool) -> Markup {
+    html! {
+        td class=(cell.level) colspan=(columns) title=(cell.text) data-worst[worst] {
+            span class={ "sign " (cell.level) } { (cell.symbol()) } " " span { (cell.label) }
+        }
+    }
+}

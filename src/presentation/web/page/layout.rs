@@ -1,0 +1,205 @@
+//! The layout shared by all pages: cluster navigation, mode and page age.
+
+use defib_engine::settings::OperatingMode;
+use defib_formats::sanitize;
+use defib_system::wall_clock;
+use maud::{DOCTYPE, Markup, html};
+
+use super::super::assets;
+use super::super::history::TimeWindow;
+use super::{ClusterTab, PageAge, PageUpdate, components, urls};
+use crate::api::{HealthLevel, SIMULATION_NOTICE, WatchedCluster};
+
+/// If the loop has not run for this long, the page and its script call the page stale.
+pub(super) const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// What the script of a live page keeps up to date.
+pub(super) struct LiveScope<'a> {
+    /// The cluster; empty: all clusters.
+    pub(super) cluster: &'a str,
+    pub(super) window: TimeWindow,
+}
+
+/// The browser tab's level, title and icon.
+struct TabChrome {
+    level: HealthLevel,
+    title: String,
+    icon: &'static str,
+}
+
+impl TabChrome {
+    /// For a page about the cluster `current_cluster`, or about all clusters if it is empty.
+    fn new(title: &str, current_cluster: &str, tabs: &[ClusterTab], age: PageAge) -> TabChrome {
+        let shown_tabs = tabs.iter().filter(|tab| current_cluster.is_empty() || tab.name == current_cluster);
+        let level = shown_tabs.map(|tab| tab.level).max_by_key(|level| level.urgency()).unwrap_or(HealthLevel::Unknown);
+        let prefix = if age.simulated { "MODEL " } else { "" };
+        TabChrome {
+            level,
+            title: format!("{} {} · {prefix}{title} · defib", level.symbol(), level.title()),
+            icon: assets::level_icon(level),
+        }
+    }
+}
+
+/// Renders a whole page. Without `live_scope` the script does not update it, because the user may be filling in forms.
+pub(super) fn render_page(
+    title: &str,
+    tabs: &[ClusterTab],
+    watched: Option<(&WatchedCluster, OperatingMode)>,
+    age: PageAge,
+    live_scope: Option<LiveScope<'_>>,
+    main: &Markup,
+) -> String {
+    let current_cluster = watched.map_or("", |(watched, _)| watched.name.as_str());
+    let mut chrome = TabChrome::new(title, current_cluster, tabs, age);
+    let stale = age.loop_lag > STALE_AFTER;
+    if stale {
+        chrome.title = format!("stale: {title} · defib");
+        chrome.icon = assets::asset_url(assets::STALE_ICON);
+    }
+    let cluster = live_scope.as_ref().map(|live_scope| live_scope.cluster);
+    let window = live_scope.as_ref().map(|live_scope| live_scope.window.name());
+    let body = html! {
+        a.skip href="#main" { "Skip to what is wrong" }
+        header {
+            div.bar {
+                (brand())
+                @if !current_cluster.is_empty() { (cluster_nav(tabs, current_cluster)) }
+                @if let Some((watched, effective_mode)) = watched { (mode(watched, effective_mode)) }
+                (age_label(age))
+            }
+            (simulation_banner(age.simulated))
+            p #stale role="alert" class=(if stale { "stale" } else { "stale off" }) {
+                @if stale {
+                    "✗ Stale: the daemon's loop has not gone round since " (wall_clock::format_date_time(age.as_of_ms))
+                }
+            }
+        }
+        main #main data-cluster=[cluster] data-window=[window] { (main) }
+        footer {
+            span { "defib " (env!("CARGO_PKG_VERSION")) }
+            span { "Times are UTC; hover for the date." }
+            a href="/findings" { "all findings" }
+            a href="/metrics" { "metrics" }
+            span.noscript { "Without a script this page does not update: reload it." }
+            p #copied role="status" {}
+        }
+    };
+    document(&chrome, &body)
+}
+
+/// Renders the fragments with which the script updates such a page.
+pub(super) fn page_update(
+    title: &str,
+    current_cluster: &str,
+    tabs: &[ClusterTab],
+    age: PageAge,
+    mut sections: Vec<(&'static str, Markup)>,
+) -> PageUpdate {
+    let TabChrome { level, title, icon } = TabChrome::new(title, current_cluster, tabs, age);
+    let script = assets::asset_url("page.js");
+    let chrome = html! { main class=(level) data-title=(title) data-icon=(icon) data-script=(script) {} };
+    if tabs.len() > 1 && !current_cluster.is_empty() {
+        sections.insert(0, ("tabs", cluster_nav(tabs, current_cluster)));
+    }
+    let sections = sections.into_iter().map(|(id, section)| (id, sanitize(section))).collect();
+    PageUpdate { chrome: sanitize(chrome), sections }
+}
+
+/// A page with one message.
+pub(in super::super) fn message_page(title: &str, text: &str, back: &str, simulated: bool) -> String {
+    let body = html! {
+        header {
+            div.bar { (brand()) }
+            (simulation_banner(simulated))
+        }
+        main #main {
+            section.card.narrow {
+                h1 { (title) }
+                p { (text) }
+                p { a href=(back) { "Back" } }
+            }
+        }
+    };
+    let level = HealthLevel::Unknown;
+    document(&TabChrome { level, title: format!("{title} · defib"), icon: assets::level_icon(level) }, &body)
+}
+
+fn brand() -> Markup {
+    html! {
+        a.brand href="/" {
+            svg viewBox="0 0 24 24" width="22" height="22" aria-hidden="true" {
+                rect width="24" height="24" rx="6" {}
+                path d="M4 13h4l2.5-6 3 10 2-4H20" {}
+            }
+            "defib"
+        }
+    }
+}
+
+/// The banner on every page of a simulated cluster.
+fn simulation_banner(simulated: bool) -> Markup {
+    html! { @if simulated { p #model.model { (SIMULATION_NOTICE) } } }
+}
+
+fn document(chrome: &TabChrome, body: &Markup) -> String {
+    sanitize(html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (chrome.title) }
+                link rel="stylesheet" href=(assets::asset_url("page.css"));
+                link rel="icon" type="image/svg+xml" href=(chrome.icon);
+                script src=(assets::asset_url("page.js")) defer="" {}
+            }
+            body class=(chrome.level) data-stale=(assets::asset_url(assets::STALE_ICON)) { (body) }
+        }
+    })
+}
+
+/// The last step for all output. maud has already escaped markup. This makes invisible characters visible, and escapes
+/// apostrophes, because they could end an attribute.
+fn sanitize(markup: Markup) -> String {
+    sanitize::escape_invisible(&markup.into_string()).replace('\'', "&#39;")
+}
+
+fn cluster_nav(tabs: &[ClusterTab], current_cluster: &str) -> Markup {
+    if tabs.len() < 2 {
+        return html! { a.where href=(urls::cluster(current_cluster)) { (current_cluster) } };
+    }
+    html! {
+        nav #tabs aria-label="Clusters" data-live="" {
+            ul {
+                @for tab in tabs {
+                    @let current = if tab.name == current_cluster { "page" } else { "false" };
+                    li {
+                        a href=(urls::cluster(&tab.name)) aria-current=(current) {
+                            (components::level_symbol(tab.level)) " " (tab.name)
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn mode(watched: &WatchedCluster, mode: OperatingMode) -> Markup {
+    let capability = match (mode, watched.allowed_playbooks.as_slice()) {
+        (OperatingMode::Observe, _) => "says what it would do, touches nothing".to_owned(),
+        (_, []) => "no playbook is allowed here".to_owned(),
+        (_, allowed) => format!("may run {}", allowed.join(", ")),
+    };
+    html! { span class={ "mode " (mode) } title=(capability) { "mode " (mode) } }
+}
+
+/// Renders the page's age, worded so that it stays correct without JavaScript.
+fn age_label(age: PageAge) -> Markup {
+    html! {
+        p #age.age data-as-of=(age.as_of_ms) {
+            span #live { "as of" } " " (components::time(age.as_of_ms)) span #local {}
+        }
+    }
+}

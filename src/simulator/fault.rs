@@ -1,0 +1,529 @@
+//! The faults that can be injected into the model. Each has a command-line name and can be cleared from outside.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use defib_engine::observation::NodeName;
+use defib_engine::time::MonotonicTime;
+
+use crate::ClusterModel;
+use crate::hypervisor::{HostFault, VmFault};
+use crate::node::{MachineState, ProcessState, SimulatedNode};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultKind {
+    /// An etcd process exits. Talos restarts it.
+    KillEtcd,
+    /// An etcd process exits whenever it starts.
+    EtcdCannotStart,
+    /// An etcd process hangs.
+    HangEtcd,
+    /// A member's disk is slow.
+    SlowDisk,
+    /// A member's database is full.
+    NoSpace,
+    /// An API server exits once.
+    KillApiserver,
+    /// An API server exits two seconds after each start.
+    ApiserverCannotStart,
+    /// An API server hangs.
+    HangApiserver,
+    /// A kubelet exits. Talos restarts it.
+    KillKubelet,
+    /// An operator stops a kubelet.
+    StopKubelet,
+    /// A kubelet runs and reports that it is healthy, but does nothing.
+    WedgeKubelet,
+    /// An API server exits, and the kubelet does not restart it until the machine reboots.
+    LosePods,
+    /// A container runtime hangs.
+    HangRuntime,
+    /// An API server exits, and its image cannot be pulled again. The kubelet logs the error.
+    ImageUnavailable,
+    /// A machine hangs, including its kernel.
+    FreezeMachine,
+    /// A machine's kernel responds, but no process does.
+    HangMachine,
+    /// A machine is switched off.
+    PowerOff,
+    /// A machine reboots.
+    Reboot,
+    /// A machine gets a tenth of the CPU that it needs.
+    StarveCpu,
+    /// A machine's hypervisor is overcommitted: its etcd misses every heartbeat.
+    Overcommit,
+    /// A machine has 3 GiB: the kernel kills its API server again and again.
+    SmallMachine,
+    /// Almost all of a machine's memory is in use.
+    LowMemory,
+    /// A machine's clock is wrong by ten seconds.
+    ClockSkew,
+    /// defib cannot reach a healthy node.
+    HideNode,
+    /// defib reaches nothing.
+    Isolate,
+    /// The other nodes cannot reach a node.
+    PartitionPeers,
+    /// The VIP's agent on a node hangs.
+    KillVipAgent,
+    /// A node refuses defib's credentials.
+    RejectCredentials,
+    /// An operator upgrades a machine: its services stop, and it reboots.
+    Upgrade,
+    /// Something between defib and a node accepts connections to its API server, but does not forward them.
+    BlackholeApiserver,
+    /// defib reaches only this machine.
+    HideOthers,
+    /// defib's own probes of a node's etcd and API server hang: they neither complete nor fail.
+    StallProbes,
+    /// The machine's VM stops by itself.
+    VmStopped,
+    /// An operator stops the machine's VM.
+    VmStoppedByOperator,
+    /// The machine's VM is paused.
+    VmPaused,
+    /// The hypervisor pauses the machine's VM because of a disk error.
+    VmDiskFailed,
+    /// An operator paused the machine's VM and reset it: it waits to be resumed.
+    VmPrelaunch,
+    /// An operator shuts the machine down from inside.
+    VmShutDown,
+    /// The machine's VM is in an endless loop and does not respond.
+    VmFrozen,
+    /// The QEMU process of the machine's VM waits for its storage, and so everything in the VM hangs.
+    QemuHung,
+    /// A backup holds a lock on the machine's VM.
+    VmBackup,
+    /// The host is off, with every machine on it. When it boots, it starts them.
+    HostDown,
+    /// The host has no free CPU time, and the machine's share is no larger than that of other guests.
+    HostBusy,
+    /// Like [`FaultKind::HostBusy`], and the machine gets almost no CPU time.
+    HostStarves,
+    /// The host's API does not respond.
+    HypervisorHung,
+    /// The host reports no metrics for itself or its guests.
+    HostWithoutMetrics,
+    /// A node's address leads to another node's machine, and the other way round.
+    SwapAddresses,
+    /// The API servers report that they are ready, but refuse the writes of kubelets.
+    RefuseWrites,
+    /// Port 2380 of a member is closed to its peers. It still names the right leader, but is not part of the quorum.
+    ClosePeerPort,
+    /// An API server's certificate has expired, so clients refuse it.
+    ApiserverExpired,
+    /// A member's certificate has expired. API servers keep their open connections, but cannot open new ones.
+    EtcdExpired,
+    /// An API server has too many requests and rejects them.
+    ApiserverOverloaded,
+}
+
+/// Every kind of fault that needs no hypervisor, with its name.
+pub const BASIC_FAULTS: [(FaultKind, &str); 31] = [
+    (FaultKind::KillEtcd, "kill-etcd"),
+    (FaultKind::EtcdCannotStart, "etcd-cannot-start"),
+    (FaultKind::HangEtcd, "hang-etcd"),
+    (FaultKind::SlowDisk, "slow-disk"),
+    (FaultKind::NoSpace, "no-space"),
+    (FaultKind::KillApiserver, "kill-apiserver"),
+    (FaultKind::ApiserverCannotStart, "apiserver-cannot-start"),
+    (FaultKind::HangApiserver, "hang-apiserver"),
+    (FaultKind::KillKubelet, "kill-kubelet"),
+    (FaultKind::StopKubelet, "stop-kubelet"),
+    (FaultKind::WedgeKubelet, "wedge-kubelet"),
+    (FaultKind::FreezeMachine, "freeze-machine"),
+    (FaultKind::HangMachine, "hang-machine"),
+    (FaultKind::PowerOff, "power-off"),
+    (FaultKind::Reboot, "reboot"),
+    (FaultKind::StarveCpu, "starve"),
+    (FaultKind::Overcommit, "overcommit"),
+    (FaultKind::SmallMachine, "small-machine"),
+    (FaultKind::LowMemory, "short-memory"),
+    (FaultKind::ClockSkew, "wrong-clock"),
+    (FaultKind::HideNode, "hide-node"),
+    (FaultKind::Isolate, "isolate"),
+    (FaultKind::PartitionPeers, "cut-peers"),
+    (FaultKind::KillVipAgent, "kill-vip-agent"),
+    (FaultKind::RejectCredentials, "refuse-us"),
+    (FaultKind::Upgrade, "upgrade"),
+    (FaultKind::BlackholeApiserver, "swallow-apiserver"),
+    (FaultKind::HideOthers, "hide-others"),
+    (FaultKind::StallProbes, "stall-probes"),
+    (FaultKind::LosePods, "lose-pods"),
+    (FaultKind::HangRuntime, "hang-runtime"),
+];
+
+/// Faults that no playbook repairs, with their names. The simulation draws them separately.
+pub const UNREPAIRABLE_FAULTS: [(FaultKind, &str); 1] = [(FaultKind::ImageUnavailable, "image-away")];
+
+/// Faults of the virtual machine or its host, with their names. Only for a model with a hypervisor.
+pub const HYPERVISOR_FAULTS: [(FaultKind, &str); 14] = [
+    (FaultKind::VmStopped, "vm-stopped"),
+    (FaultKind::VmStoppedByOperator, "vm-stopped-by-person"),
+    (FaultKind::VmPaused, "vm-paused"),
+    (FaultKind::VmDiskFailed, "vm-disk-failed"),
+    (FaultKind::VmFrozen, "vm-frozen"),
+    (FaultKind::VmBackup, "vm-backup"),
+    (FaultKind::HostDown, "host-down"),
+    (FaultKind::HostBusy, "host-busy"),
+    (FaultKind::HypervisorHung, "hypervisor-hung"),
+    (FaultKind::VmPrelaunch, "vm-prelaunch"),
+    (FaultKind::VmShutDown, "vm-shut-down"),
+    (FaultKind::QemuHung, "qemu-hung"),
+    (FaultKind::HostStarves, "host-starves"),
+    (FaultKind::HostWithoutMetrics, "host-figureless"),
+];
+
+/// Faults that most probes do not show, with their names. No playbook repairs them, and none must try. The simulation
+/// draws them separately.
+pub const SUBTLE_FAULTS: [(FaultKind, &str); 2] =
+    [(FaultKind::RefuseWrites, "refuse-writes"), (FaultKind::ClosePeerPort, "close-peer-port")];
+
+/// Faults in which a running server is refused, or refuses requests, with their names. No playbook repairs them, and
+/// none must try. The simulation draws them separately.
+pub const REFUSAL_FAULTS: [(FaultKind, &str); 3] = [
+    (FaultKind::ApiserverExpired, "apiserver-expired"),
+    (FaultKind::EtcdExpired, "etcd-expired"),
+    (FaultKind::ApiserverOverloaded, "apiserver-overloaded"),
+];
+
+/// Errors in the configuration, with their names. Nothing is broken, but a node's address leads to another machine.
+pub const CONFIG_FAULTS: [(FaultKind, &str); 1] = [(FaultKind::SwapAddresses, "swap-addresses")];
+
+impl FaultKind {
+    /// Every kind with its name.
+    pub fn all() -> impl Iterator<Item = (FaultKind, &'static str)> {
+        BASIC_FAULTS
+            .into_iter()
+            .chain(UNREPAIRABLE_FAULTS)
+            .chain(HYPERVISOR_FAULTS)
+            .chain(CONFIG_FAULTS)
+            .chain(SUBTLE_FAULTS)
+            .chain(REFUSAL_FAULTS)
+    }
+
+    /// Whether the fault affects the VM or its host.
+    pub fn is_hypervisor_fault(self) -> bool {
+        HYPERVISOR_FAULTS.iter().any(|(kind, _)| *kind == self)
+    }
+
+    /// The public name.
+    pub fn name(self) -> &'static str {
+        FaultKind::all().find(|(kind, _)| *kind == self).map_or("", |(_, name)| name)
+    }
+
+    /// A short description that a node name can follow.
+    pub fn description(self) -> &'static str {
+        match self {
+            FaultKind::KillEtcd => "etcd ends once",
+            FaultKind::EtcdCannotStart => "etcd ends whenever it starts",
+            FaultKind::HangEtcd => "etcd does nothing",
+            FaultKind::SlowDisk => "etcd's disk is slow",
+            FaultKind::NoSpace => "etcd's database is full",
+            FaultKind::KillApiserver => "the API server ends once",
+            FaultKind::ApiserverCannotStart => "the API server ends two seconds after each start",
+            FaultKind::HangApiserver => "the API server does nothing",
+            FaultKind::KillKubelet => "the kubelet ends once",
+            FaultKind::StopKubelet => "a person stops the kubelet",
+            FaultKind::WedgeKubelet => "the kubelet says that it is healthy, and does nothing",
+            FaultKind::LosePods => "the API server ends, and no kubelet starts it again until the machine reboots",
+            FaultKind::ImageUnavailable => "the API server ends, and its image cannot be had again",
+            FaultKind::HangRuntime => "the container runtime does nothing: no pod is started or stopped",
+            FaultKind::FreezeMachine => "the machine stands still, its kernel too",
+            FaultKind::HangMachine => "the machine's kernel answers, nothing else does",
+            FaultKind::PowerOff => "the machine is switched off",
+            FaultKind::Reboot => "the machine reboots",
+            FaultKind::StarveCpu => "the machine gets a tenth of the processor time that it wants",
+            FaultKind::Overcommit => "the machine's hypervisor is overcommitted, and etcd misses every heartbeat",
+            FaultKind::SmallMachine => "the machine has 3 GiB, and the kernel kills the API server again and again",
+            FaultKind::LowMemory => "the machine's memory is nearly used up",
+            FaultKind::ClockSkew => "the machine's clock is wrong by ten seconds",
+            FaultKind::HideNode => "defib does not reach the machine, which works",
+            FaultKind::Isolate => "defib's own network fails: it reaches nothing",
+            FaultKind::PartitionPeers => "the machine's peers do not reach it",
+            FaultKind::KillVipAgent => "the VIP's agent does nothing",
+            FaultKind::RejectCredentials => "the machine refuses our credentials",
+            FaultKind::Upgrade => "a person upgrades the machine: its services stop, and it boots",
+            FaultKind::BlackholeApiserver => {
+                "something on our way accepts what is meant for the API server and swallows it"
+            }
+            FaultKind::HideOthers => "defib reaches only this machine, and the others work",
+            FaultKind::StallProbes => "our own probes of etcd and the API server hang",
+            FaultKind::VmStopped => "the machine's virtual machine ends, and nobody stopped it",
+            FaultKind::VmStoppedByOperator => "a person stops the machine's virtual machine",
+            FaultKind::VmPaused => "the machine's virtual machine is left paused",
+            FaultKind::VmDiskFailed => "the hypervisor pauses the machine for a disk error",
+            FaultKind::VmPrelaunch => {
+                "a person paused the machine's virtual machine and reset it, and it waits to be resumed"
+            }
+            FaultKind::VmShutDown => "a person has the machine shut itself down",
+            FaultKind::QemuHung => "the machine's QEMU hangs at its storage, and the machine with it",
+            FaultKind::HostStarves => {
+                "other guests take nearly all of the host's time, and the machine has no larger share than they"
+            }
+            FaultKind::HostWithoutMetrics => "the host tells no figures, neither its own nor the machine's",
+            FaultKind::VmFrozen => "the machine freezes: it accepts connections, but no program answers",
+            FaultKind::VmBackup => "a backup holds a lock on the machine's virtual machine",
+            FaultKind::HostDown => "the host is off, with every machine on it",
+            FaultKind::HostBusy => "other guests take the host's time, and the machine has no larger share than they",
+            FaultKind::SwapAddresses => "the machine and another are configured under each other's address",
+            FaultKind::RefuseWrites => "the API servers say that they are ready, and refuse what kubelets write",
+            FaultKind::ClosePeerPort => {
+                "etcd's peers do not reach its port 2380, and it names the right leader all the same"
+            }
+            FaultKind::ApiserverExpired => "the API server's certificate has ended, and clients refuse it",
+            FaultKind::EtcdExpired => "etcd's certificate has ended, and no API server can connect anew",
+            FaultKind::ApiserverOverloaded => "the API server has too many requests, and turns them away",
+            FaultKind::HypervisorHung => "the hypervisor's interface answers nothing; the machine is well",
+        }
+    }
+
+    /// Returns a second fault that makes this one visible. Without it, running containers keep running without a
+    /// kubelet or a runtime.
+    pub fn revealing_fault(self) -> Option<FaultKind> {
+        match self {
+            FaultKind::WedgeKubelet | FaultKind::HangRuntime => Some(FaultKind::KillApiserver),
+            _ => None,
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<FaultKind> {
+        FaultKind::all().find(|(_, known)| *known == name).map(|(kind, _)| kind)
+    }
+}
+
+/// A fault on a node. Some faults affect no single node; then any node will do.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fault {
+    pub kind: FaultKind,
+    pub node: NodeName,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            FaultKind::Isolate | FaultKind::RefuseWrites => f.write_str(self.kind.name()),
+            kind => write!(f, "{} {}", kind.name(), self.node),
+        }
+    }
+}
+
+impl ClusterModel {
+    /// Starts the fault.
+    pub fn inject(&mut self, fault: &Fault) {
+        self.set_fault(fault, true);
+        self.sync_hypervisor();
+    }
+
+    /// Clears the fault, as an operator or a hypervisor would.
+    pub fn clear_fault(&mut self, fault: &Fault) {
+        self.set_fault(fault, false);
+        self.sync_hypervisor();
+    }
+
+    /// Swaps a node's address with that of the next node. Does nothing in a cluster with a single node.
+    fn swap_addresses(&mut self, node: &NodeName, active: bool) {
+        let next = self.nodes.range(node.clone()..).nth(1).or_else(|| self.nodes.first_key_value());
+        let Some(next) = next.map(|(name, _)| name.clone()) else { return };
+        if next == *node {
+            return;
+        }
+        self.misrouted.clear();
+        if active {
+            self.misrouted.extend([(node.clone(), next.clone()), (next, node.clone())]);
+        }
+    }
+
+    fn set_fault(&mut self, fault: &Fault, active: bool) {
+        if self.set_network_fault(fault, active) {
+            return;
+        }
+        if let Some(effect) = hypervisor_effect(fault.kind, self.hypervisor.is_some()) {
+            self.set_vm_fault(&fault.node, effect, active);
+            return;
+        }
+        let now = self.now;
+        if let Some(node) = self.nodes.get_mut(&fault.node) {
+            set_process_fault(node, fault.kind, active, now);
+        }
+    }
+
+    /// Starts or ends a fault of the network between defib and the nodes, or between the nodes. Returns false if the
+    /// fault is of another kind.
+    fn set_network_fault(&mut self, fault: &Fault, active: bool) -> bool {
+        let other_nodes = self.nodes.keys().filter(|name| **name != fault.node).cloned();
+        match fault.kind {
+            FaultKind::Isolate => self.isolated = active,
+            FaultKind::PartitionPeers => {
+                for peer in other_nodes {
+                    set_membership(&mut self.partitions, (fault.node.clone(), peer), active);
+                }
+            }
+            FaultKind::RefuseWrites => self.writes_refused = active,
+            FaultKind::SwapAddresses => self.swap_addresses(&fault.node, active),
+            FaultKind::HideOthers if active => self.hidden = other_nodes.collect(),
+            FaultKind::HideOthers => self.hidden.clear(),
+            FaultKind::HideNode => set_membership(&mut self.hidden, fault.node.clone(), active),
+            FaultKind::BlackholeApiserver => set_membership(&mut self.blackholed, fault.node.clone(), active),
+            FaultKind::StallProbes => set_membership(&mut self.stalled, fault.node.clone(), active),
+            FaultKind::ClosePeerPort => set_membership(&mut self.etcd.peer_port_closed, fault.node.clone(), active),
+            _ => return false,
+        }
+        true
+    }
+}
+
+/// Inserts `item` into the set, or removes it.
+fn set_membership<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
+    if is_member {
+        set.insert(item);
+    } else {
+        set.remove(&item);
+    }
+}
+
+/// Starts or ends a fault of a node's processes.
+fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, now: MonotonicTime) {
+    let running = ProcessState::Running(now);
+    match kind {
+        FaultKind::KillEtcd if active => node.kill_etcd(now),
+        FaultKind::EtcdCannotStart => {
+            node.faults.etcd_cannot_start = active;
+            if active {
+                node.kill_etcd(now);
+            }
+        }
+        // A process that does not run cannot hang, and cannot continue.
+        FaultKind::HangEtcd if active && node.etcd.is_running() => node.etcd = ProcessState::Hung,
+        FaultKind::HangEtcd if !active && node.etcd == ProcessState::Hung => node.etcd = running,
+        FaultKind::HangEtcd => {}
+        FaultKind::SlowDisk => node.faults.slow_disk = active,
+        FaultKind::NoSpace => node.faults.no_space = active,
+        FaultKind::KillApiserver if active => node.kill_apiserver(now),
+        FaultKind::ApiserverCannotStart => {
+            node.faults.apiserver_cannot_start = active;
+            if active {
+                node.kill_apiserver(now);
+            }
+        }
+        FaultKind::HangApiserver if active && node.apiserver.is_running() => node.apiserver = ProcessState::Hung,
+        FaultKind::HangApiserver if node.apiserver == ProcessState::Hung => node.apiserver = running,
+        FaultKind::KillKubelet if active => node.kill_kubelet(now),
+        FaultKind::StopKubelet => {
+            node.faults.kubelet_stopped = active;
+            if active {
+                node.kill_kubelet(now);
+            }
+        }
+        FaultKind::WedgeKubelet if active && node.kubelet.is_running() => node.kubelet = ProcessState::Hung,
+        FaultKind::WedgeKubelet if node.kubelet == ProcessState::Hung => node.kubelet = running,
+        FaultKind::LosePods => {
+            node.faults.pods_lost = active;
+            if active {
+                node.kill_apiserver(now);
+            }
+        }
+        FaultKind::HangRuntime => node.faults.runtime_hangs = active,
+        FaultKind::ImageUnavailable => {
+            node.faults.image_unavailable = active;
+            if active {
+                node.kill_apiserver(now);
+            }
+        }
+        _ => set_machine_fault(node, kind, active, now),
+    }
+}
+
+/// Starts or ends a fault of the whole machine, or of what it reports.
+fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, now: MonotonicTime) {
+    let running = ProcessState::Running(now);
+    match kind {
+        FaultKind::FreezeMachine if active && node.machine == MachineState::Up => node.machine = MachineState::Frozen,
+        FaultKind::HangMachine if active && node.machine == MachineState::Up => node.machine = MachineState::Hung,
+        FaultKind::FreezeMachine | FaultKind::HangMachine
+            if !active && matches!(node.machine, MachineState::Frozen | MachineState::Hung) =>
+        {
+            node.machine = MachineState::Up;
+        }
+        FaultKind::PowerOff if active => node.power_off(now),
+        FaultKind::PowerOff if node.machine == MachineState::Off => node.reboot(now),
+        // A machine that is off stays off until it is switched on.
+        FaultKind::Reboot if active && node.machine != MachineState::Off => node.reboot(now),
+        FaultKind::StarveCpu => node.faults.starved = active,
+        FaultKind::Overcommit => node.faults.overcommitted = active,
+        FaultKind::SmallMachine => node.set_small(active, now),
+        FaultKind::LowMemory => node.faults.low_memory = active,
+        FaultKind::ClockSkew => node.faults.clock_offset_ms = if active { 10_000 } else { 0 },
+        FaultKind::KillVipAgent if active && node.vip_agent.is_running() => node.vip_agent = ProcessState::Hung,
+        FaultKind::KillVipAgent if !active && node.vip_agent == ProcessState::Hung => node.vip_agent = running,
+        FaultKind::RejectCredentials => node.faults.rejects_credentials = active,
+        FaultKind::ApiserverExpired => node.faults.apiserver_expired = active,
+        FaultKind::ApiserverOverloaded => node.faults.apiserver_overloaded = active,
+        FaultKind::EtcdExpired => node.faults.etcd_expired_at = if active { Some(now) } else { None },
+        FaultKind::Upgrade => {
+            node.faults.upgrading = active;
+            if active {
+                node.kill_apiserver(now);
+            } else if node.machine != MachineState::Off {
+                node.reboot(now);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns the effect of a fault on the VM or its host, if any. With a hypervisor, `power-off` means that an operator
+/// stopped the VM.
+fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
+    Some(match kind {
+        FaultKind::PowerOff if has_hypervisor => VmFault::Stopped { on_purpose: true },
+        FaultKind::VmStopped => VmFault::Stopped { on_purpose: false },
+        FaultKind::VmStoppedByOperator => VmFault::Stopped { on_purpose: true },
+        FaultKind::VmPaused => VmFault::Halted(MachineState::Paused),
+        FaultKind::VmDiskFailed => VmFault::Halted(MachineState::DiskFailed),
+        FaultKind::VmPrelaunch => VmFault::Reset,
+        FaultKind::VmShutDown => VmFault::ShutDown,
+        FaultKind::VmFrozen => VmFault::Spinning,
+        FaultKind::QemuHung => VmFault::QemuHung,
+        FaultKind::VmBackup => VmFault::Backup,
+        FaultKind::HostDown => VmFault::Host(HostFault::Down),
+        FaultKind::HostBusy => VmFault::Host(HostFault::Busy),
+        FaultKind::HostStarves => VmFault::Host(HostFault::StarvesGuests),
+        FaultKind::HypervisorHung => VmFault::Host(HostFault::ApiHung),
+        FaultKind::HostWithoutMetrics => VmFault::Host(HostFault::NoMetrics),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vip::VipMode;
+
+    #[test]
+    fn recovers_within_minutes_after_any_fault_is_cleared() {
+        for vip_mode in [VipMode::KubeVip, VipMode::Talos] {
+            for (kind, name) in FaultKind::all() {
+                let mut model = ClusterModel::healthy(3, vip_mode, 3).on_hypervisor(1);
+                model.advance(MonotonicTime(20_000));
+                let fault = Fault { kind, node: "cp1".to_owned() };
+                model.inject(&fault);
+                model.advance(MonotonicTime(80_000));
+                model.clear_fault(&fault);
+                let healthy = (80..900).any(|second| {
+                    model.advance(MonotonicTime(second * 1_000));
+                    model.is_healthy()
+                });
+                assert!(healthy, "{name} with {vip_mode:?}: {model:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn names_are_unique_and_found() {
+        for (kind, name) in FaultKind::all() {
+            assert_eq!(FaultKind::from_name(name), Some(kind));
+            assert_eq!(kind.name(), name);
+        }
+    }
+}

@@ -1,0 +1,574 @@
+//! The simulated hypervisor: what it reports about each node's VM, and how it executes VM operations.
+//!
+//! In a model with a hypervisor, only the node's `machine` says whether the VM is off, paused or running. A host that
+//! boots starts its VMs, except those that an operator stopped. Operations behave as on Proxmox VE:
+//!
+//! - A lock refuses every step. One exception: a VM that is being backed up can be resumed.
+//! - A reset fails while QEMU hangs, and leaves a paused VM paused.
+//! - If the interface of the host hangs, the result of the step is unknown.
+//!
+//! Other guests are modelled only by the resources that they use.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::action::{PRIORITY_CPU_UNITS, VmOperation};
+use defib_engine::observation::{
+    GuestUsage, HostTask, HypervisorHost, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
+    VirtualMachine, VmState, VmStopInitiator,
+};
+use defib_engine::record::StepOutcome;
+use defib_engine::time::MonotonicTime;
+
+use crate::ClusterModel;
+use crate::node::{MachineState, SimulatedNode};
+
+/// The CPU weight of a guest without a configured one, under cgroup v2.
+const DEFAULT_CPU_UNITS: u64 = 100;
+/// The hardware threads of a host, and its memory.
+const HOST_THREADS: u64 = 16;
+const HOST_MEMORY_BYTES: u64 = 64 << 30;
+/// The vCPUs and the memory of each guest, and of all other guests of a host together.
+const GUEST_THREADS: u64 = 4;
+const GUEST_BYTES: u64 = crate::memory::DEFAULT_BYTES;
+const OTHERS_THREADS: u64 = 8;
+const OTHERS_BYTES: u64 = 16 << 30;
+/// A node's VM ID is this value plus the node's number.
+const VM_ID_BASE: u64 = 100;
+/// How long a connection attempt waits for an unresponsive host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the host waits for a hung QEMU: before it reports a status without it, and before it fails a command.
+const QMP_STATUS_TIMEOUT: Duration = Duration::from_millis(3_150);
+const RESET_TIMEOUT: Duration = Duration::from_secs(6);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a host waits for another host before it responds with 595.
+const PEER_PROXY_TIMEOUT: Duration = Duration::from_millis(3_070);
+/// How long a machine needs to shut down from inside.
+const SHUTDOWN_DURATION: Duration = Duration::from_secs(20);
+/// The user who stops a machine on purpose.
+const OPERATOR_USER: &str = "root@pam";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SimulatedHost {
+    /// The host is off, so its kernel does not respond.
+    pub down: bool,
+    /// The host's kernel responds, but its API does not.
+    pub api_hung: bool,
+    /// Other guests use all free CPU time.
+    pub busy: bool,
+    /// Other guests use so much CPU that a guest without a larger share gets almost none.
+    pub starves_guests: bool,
+    /// The host reports states but no metrics.
+    pub no_metrics: bool,
+}
+
+/// The part of a node's virtual machine that the node's `machine` does not describe.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SimulatedGuest {
+    pub host: String,
+    /// An operator stopped the VM.
+    pub stopped_on_purpose: bool,
+    /// The operator shut it down from inside, so no host task shows the stop.
+    pub stopped_from_inside: bool,
+    /// The lock on the VM's configuration.
+    pub lock: Option<String>,
+    /// The VM's CPU weight on its host.
+    pub cpu_units: u64,
+    /// The VM hangs in a busy loop, rather than without using CPU.
+    pub spinning: bool,
+    /// The VM's QEMU process does not respond.
+    pub qemu_hung: bool,
+    /// The VM was reset while it was paused.
+    pub was_reset: bool,
+}
+
+/// The hosts and their guests.
+#[derive(Clone, Debug, Default)]
+pub struct SimulatedHypervisor {
+    /// By name.
+    pub hosts: BTreeMap<String, SimulatedHost>,
+    /// By node.
+    pub guests: BTreeMap<NodeName, SimulatedGuest>,
+}
+
+impl SimulatedHypervisor {
+    /// Distributes these nodes over at most three hosts. The first host runs `colocated` of them.
+    pub fn new<'a>(nodes: impl Iterator<Item = &'a NodeName>, colocated: usize) -> SimulatedHypervisor {
+        let mut hypervisor = SimulatedHypervisor::default();
+        for (index, node) in nodes.enumerate() {
+            let host = format!("pve{}", index.saturating_sub(colocated.saturating_sub(1)) % 3 + 1);
+            hypervisor.hosts.entry(host.clone()).or_default();
+            let guest = SimulatedGuest {
+                host,
+                stopped_on_purpose: false,
+                stopped_from_inside: false,
+                lock: None,
+                cpu_units: PRIORITY_CPU_UNITS,
+                spinning: false,
+                qemu_hung: false,
+                was_reset: false,
+            };
+            hypervisor.guests.insert(node.clone(), guest);
+        }
+        hypervisor
+    }
+
+    pub fn host(&self, node: &NodeName) -> Option<&SimulatedHost> {
+        self.hosts.get(&self.guests.get(node)?.host)
+    }
+
+    /// Whether the node's host is busy and the VM's share is no larger than that of other guests.
+    fn is_cpu_contended(&self, node: &NodeName) -> bool {
+        let share = self.guests.get(node).map_or(0, |guest| guest.cpu_units);
+        share <= DEFAULT_CPU_UNITS && self.host(node).is_some_and(|host| host.busy)
+    }
+}
+
+/// The faults of a virtual machine or its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum VmFault {
+    /// The VM stops.
+    Stopped {
+        on_purpose: bool,
+    },
+    /// An operator shuts the machine down from inside.
+    ShutDown,
+    /// The VM is paused; the value says how.
+    Halted(MachineState),
+    /// An operator paused the VM and reset it.
+    Reset,
+    /// The guest is in an endless loop.
+    Spinning,
+    /// The VM's QEMU waits for its disk, and so everything in the VM hangs.
+    QemuHung,
+    /// A backup locks the VM.
+    Backup,
+    Host(HostFault),
+}
+
+/// The faults of a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HostFault {
+    /// The host is off.
+    Down,
+    /// The host has no free CPU time, and the VM's share is no larger than that of other guests.
+    Busy,
+    /// Like `Busy`, and the VM gets almost no CPU time.
+    StarvesGuests,
+    ApiHung,
+    NoMetrics,
+}
+
+impl ClusterModel {
+    /// Starts or ends a fault of a node's VM or its host. Does nothing without a hypervisor.
+    pub(super) fn set_vm_fault(&mut self, name: &NodeName, fault: VmFault, active: bool) {
+        let now = self.now;
+        if let VmFault::Host(fault) = fault {
+            return self.set_host_fault(name, fault, active);
+        }
+        let Some(hypervisor) = &mut self.hypervisor else { return };
+        let (Some(node), Some(guest)) = (self.nodes.get_mut(name), hypervisor.guests.get_mut(name)) else { return };
+        if active { inject_vm_fault(node, guest, fault, now) } else { clear_vm_fault(node, guest, fault, now) }
+    }
+
+    fn set_host_fault(&mut self, name: &NodeName, fault: HostFault, active: bool) {
+        let now = self.now;
+        let Some(hypervisor) = &mut self.hypervisor else { return };
+        let Some(guest) = hypervisor.guests.get_mut(name) else { return };
+        let host_name = guest.host.clone();
+        if active && matches!(fault, HostFault::Busy | HostFault::StarvesGuests) {
+            guest.cpu_units = DEFAULT_CPU_UNITS;
+        }
+        let Some(host) = hypervisor.hosts.get_mut(&host_name) else { return };
+        match fault {
+            HostFault::Down => host.down = active,
+            HostFault::Busy => host.busy = active,
+            HostFault::StarvesGuests => {
+                host.busy = active;
+                host.starves_guests = active;
+            }
+            HostFault::ApiHung => host.api_hung = active,
+            HostFault::NoMetrics => host.no_metrics = active,
+        }
+        if fault == HostFault::Down && !active {
+            let started =
+                hypervisor.guests.iter().filter(|(_, guest)| guest.host == host_name && !guest.stopped_on_purpose);
+            for (name, _) in started {
+                if let Some(node) = self.nodes.get_mut(name)
+                    && node.machine == MachineState::Off
+                {
+                    node.reboot(now);
+                }
+            }
+        }
+    }
+
+    /// Applies the state of the hosts to their machines. A machine is off while its host is off, and lacks the CPU time
+    /// that its host denies it. When a machine no longer hangs, the cause of the hang is cleared.
+    pub(super) fn sync_hypervisor(&mut self) {
+        let Some(hypervisor) = &mut self.hypervisor else { return };
+        for (name, node) in &mut self.nodes {
+            let host = hypervisor.host(name);
+            node.faults.host_contended = hypervisor.is_cpu_contended(name);
+            node.faults.host_starves = node.faults.host_contended && host.is_some_and(|host| host.starves_guests);
+            if host.is_some_and(|host| host.down) && node.machine != MachineState::Off {
+                node.power_off(self.now);
+            }
+            if node.machine != MachineState::Hung
+                && let Some(guest) = hypervisor.guests.get_mut(name)
+            {
+                guest.spinning = false;
+                guest.qemu_hung = false;
+            }
+        }
+    }
+
+    /// Returns the latency and the outcome of a probe of a node's hypervisor.
+    pub(super) fn probe_hypervisor(&self, name: &NodeName, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        let timeout = |stage, delay: Duration| {
+            (delay.min(kind.deadline()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
+        };
+        let Some(hypervisor) = &self.hypervisor else { return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT) };
+        let (Some(guest), Some(host), Some(node)) =
+            (hypervisor.guests.get(name), hypervisor.host(name), self.nodes.get(name))
+        else {
+            return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT);
+        };
+        if host.down {
+            // Another host of the cluster responds and reports this one as unreachable.
+            if kind == ProbeKind::HypervisorVm && hypervisor.hosts.values().any(|host| !host.down) {
+                let no_route = ProbeFailure::Status { code: 595, detail: "No route to host".to_owned() };
+                return (PEER_PROXY_TIMEOUT, ProbeOutcome::Unhealthy(no_route));
+            }
+            return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT);
+        }
+        if host.api_hung {
+            return timeout(TimeoutStage::Response, kind.deadline());
+        }
+        if kind == ProbeKind::HypervisorHost {
+            let facts = self.host_facts(hypervisor, &guest.host, host);
+            return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(facts))));
+        }
+        let mut vm = vm_facts(guest, node);
+        if host.no_metrics {
+            vm.cpu_percent = None;
+            vm.pressure_cpu_percent = None;
+        }
+        let delay = if guest.qemu_hung { QMP_STATUS_TIMEOUT } else { Duration::ZERO };
+        (delay, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
+    }
+
+    fn host_facts(&self, hypervisor: &SimulatedHypervisor, name: &str, host: &SimulatedHost) -> HypervisorHost {
+        let name = name.to_owned();
+        if host.no_metrics {
+            return HypervisorHost { name, ..HypervisorHost::default() };
+        }
+        let guests_on_host = || hypervisor.guests.iter().filter(|(_, guest)| guest.host == name);
+        let nodes: Vec<&SimulatedNode> = guests_on_host().filter_map(|(node, _)| self.nodes.get(node)).collect();
+        let running = u64::try_from(nodes.iter().filter(|node| node.machine != MachineState::Off).count()).unwrap_or(0);
+        let busy = host.busy || nodes.iter().any(|node| node.faults.lacks_cpu());
+        let allocated_bytes = OTHERS_BYTES + running * GUEST_BYTES;
+        let neighbour = |id: u64, cpus_used| GuestUsage {
+            id: 200 + id,
+            name: format!("worker{id}"),
+            cpus_used,
+            pressure_cpu_percent: None,
+            container: false,
+            can_be_limited: true,
+        };
+        let backup = |(node, _): (&NodeName, &SimulatedGuest)| HostTask {
+            kind: "vzdump".to_owned(),
+            guest: self.nodes.get(node).map(|node| VM_ID_BASE + node.number),
+        };
+        HypervisorHost {
+            cpu_percent: Some(if busy { 99.0 } else { 30.0 }),
+            cpus: Some(HOST_THREADS),
+            cpus_allocated: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * HOST_THREADS } else { 0 }),
+            memory_total_bytes: Some(HOST_MEMORY_BYTES),
+            memory_used_bytes: Some(allocated_bytes),
+            memory_allocated_bytes: Some(allocated_bytes),
+            guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
+            tasks: guests_on_host().filter(|(_, guest)| guest.lock.is_some()).map(backup).collect(),
+            other_hosts: hypervisor
+                .hosts
+                .iter()
+                .filter(|(other_name, other_host)| **other_name != name && !other_host.down)
+                .map(|(other_name, _)| other_name.clone())
+                .collect(),
+            name,
+            ..HypervisorHost::default()
+        }
+    }
+
+    /// Runs an operation on a node's VM. Returns its duration and outcome.
+    pub(super) fn run_vm_operation(&mut self, name: &NodeName, operation: VmOperation) -> (Duration, StepOutcome) {
+        let now = self.now;
+        let failed = |after_ms, reason: String| (Duration::from_millis(after_ms), StepOutcome::Failed(reason));
+        let Some(hypervisor) = &mut self.hypervisor else { return failed(1, "no hypervisor is modelled".to_owned()) };
+        let Some(host) = hypervisor.host(name).cloned() else { return failed(1, format!("{name} is not known")) };
+        let (Some(node), Some(guest)) = (self.nodes.get_mut(name), hypervisor.guests.get_mut(name)) else {
+            return failed(1, format!("{name} is not known"));
+        };
+        if self.isolated || host.down {
+            return failed(1_000, format!("cannot dial {}: connect-timeout", guest.host));
+        }
+        if host.api_hung {
+            return (Duration::from_secs(30), StepOutcome::Unknown(format!("{}: response-timeout", guest.host)));
+        }
+        let result = apply_vm_operation(node, guest, operation, now);
+        self.sync_hypervisor();
+        result
+    }
+}
+
+fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
+    match fault {
+        VmFault::Stopped { on_purpose } => {
+            node.power_off(now);
+            guest.stopped_on_purpose = on_purpose;
+            guest.stopped_from_inside = false;
+        }
+        VmFault::ShutDown if node.is_up() => {
+            node.faults.shuts_down_at = Some(now + SHUTDOWN_DURATION);
+            guest.stopped_on_purpose = true;
+            guest.stopped_from_inside = true;
+        }
+        VmFault::Backup => guest.lock = Some("backup".to_owned()),
+        // A machine that is off cannot be paused, and a paused machine cannot hang.
+        VmFault::Halted(state) if node.machine != MachineState::Off => {
+            node.machine = state;
+            guest.was_reset = false;
+        }
+        VmFault::Reset if node.machine != MachineState::Off => reset_paused(node, guest, now),
+        VmFault::Spinning if node.machine == MachineState::Up => {
+            node.machine = MachineState::Hung;
+            guest.spinning = true;
+        }
+        VmFault::QemuHung if node.machine == MachineState::Up => {
+            node.machine = MachineState::Hung;
+            guest.qemu_hung = true;
+        }
+        _ => {}
+    }
+}
+
+/// Clears a VM fault, as an operator would.
+fn clear_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
+    match fault {
+        VmFault::Stopped { .. } | VmFault::ShutDown => {
+            guest.stopped_on_purpose = false;
+            guest.stopped_from_inside = false;
+            node.faults.shuts_down_at = None;
+            if node.machine == MachineState::Off {
+                node.reboot(now);
+            }
+        }
+        VmFault::Backup => guest.lock = None,
+        VmFault::Halted(state) if node.machine == state => resume(node, guest, now),
+        VmFault::Reset if node.machine == MachineState::Paused => resume(node, guest, now),
+        VmFault::Spinning if node.machine == MachineState::Hung => node.machine = MachineState::Up,
+        // The operator stops and starts the VM.
+        VmFault::QemuHung if guest.qemu_hung => node.reboot(now),
+        _ => {}
+    }
+}
+
+/// Resets a paused machine. Everything that ran in it is gone, and it stays paused until it is resumed.
+fn reset_paused(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
+    node.reboot(now);
+    node.machine = MachineState::Paused;
+    guest.was_reset = true;
+}
+
+/// Resumes a machine. It continues where it was paused; after a reset it boots.
+fn resume(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
+    if std::mem::take(&mut guest.was_reset) { node.reboot(now) } else { node.machine = MachineState::Up }
+}
+
+/// Applies an operation on a responsive host. Returns its duration and outcome.
+fn apply_vm_operation(
+    node: &mut SimulatedNode,
+    guest: &mut SimulatedGuest,
+    operation: VmOperation,
+    now: MonotonicTime,
+) -> (Duration, StepOutcome) {
+    let id = VM_ID_BASE + node.number;
+    let refused = |reason: String| (Duration::from_secs(1), StepOutcome::Refused(reason));
+    let done = |detail: &str| (Duration::from_millis(300), StepOutcome::Done(detail.to_owned()));
+    // On Proxmox VE, the refusal is in the result of the task.
+    if let Some(lock) = &guest.lock
+        && (operation != VmOperation::Resume || lock != "backup")
+    {
+        return refused(format!("VM is locked ({lock})"));
+    }
+    if guest.qemu_hung && matches!(operation, VmOperation::Reset | VmOperation::Resume) {
+        let reason = format!("VM {id} qmp command failed - unable to connect to VM {id} qmp socket - timeout");
+        return (
+            if operation == VmOperation::Reset { RESET_TIMEOUT } else { RESUME_TIMEOUT },
+            StepOutcome::Refused(reason),
+        );
+    }
+    match (operation, node.machine) {
+        (VmOperation::Prioritise, _) => {
+            let before = std::mem::replace(&mut guest.cpu_units, PRIORITY_CPU_UNITS);
+            done(&format!("cpuunits {before} is {PRIORITY_CPU_UNITS} now; undo: `qm set {id} --cpuunits {before}`"))
+        }
+        (VmOperation::Start, MachineState::Off) => {
+            guest.stopped_on_purpose = false;
+            guest.stopped_from_inside = false;
+            guest.was_reset = false;
+            node.reboot(now);
+            done("started")
+        }
+        (VmOperation::Start, _) => refused(format!("VM {id} already running")),
+        (_, MachineState::Off) => refused(format!("VM {id} not running")),
+        (VmOperation::Resume, MachineState::Paused) => {
+            resume(node, guest, now);
+            done("resumed")
+        }
+        // After a disk error, the disk fails again at once. A running machine does not change.
+        (VmOperation::Resume, _) => done("resumed"),
+        (VmOperation::Reset, MachineState::Paused) => {
+            reset_paused(node, guest, now);
+            done("reset")
+        }
+        // The CPUs are reset but stay halted.
+        (VmOperation::Reset, MachineState::DiskFailed) => done("reset"),
+        (VmOperation::Reset, _) => {
+            node.reboot(now);
+            done("reset")
+        }
+    }
+}
+
+fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
+    let state = match node.machine {
+        MachineState::Off => VmState::Stopped,
+        MachineState::Paused if guest.was_reset => VmState::Prelaunch,
+        MachineState::Paused => VmState::Paused,
+        MachineState::DiskFailed => VmState::IoError,
+        MachineState::Up | MachineState::Frozen | MachineState::Hung | MachineState::Booting(_) => VmState::Running,
+    };
+    let cpu_percent = match node.machine {
+        MachineState::Up if node.faults.lacks_cpu() => Some(12.0),
+        MachineState::Up => Some(20.0),
+        MachineState::Booting(_) => Some(60.0),
+        MachineState::Hung if guest.spinning => Some(100.0),
+        MachineState::Hung | MachineState::Frozen => Some(0.2),
+        MachineState::Off | MachineState::Paused | MachineState::DiskFailed => None,
+    };
+    let stopped_by = if guest.stopped_on_purpose && !guest.stopped_from_inside {
+        VmStopInitiator::User(OPERATOR_USER.to_owned())
+    } else {
+        VmStopInitiator::Guest
+    };
+    let off = state == VmState::Stopped;
+    VirtualMachine {
+        id: VM_ID_BASE + node.number,
+        host: guest.host.clone(),
+        qmp_responds: if off { None } else { Some(!guest.qemu_hung) },
+        stopped_by: if off { Some(stopped_by) } else { None },
+        state,
+        lock: guest.lock.clone(),
+        task: guest.lock.as_ref().map(|_| "vzdump".to_owned()),
+        cpu_units: Some(guest.cpu_units),
+        cpu_units_default: Some(DEFAULT_CPU_UNITS),
+        neighbour_cpu_units: Some(DEFAULT_CPU_UNITS),
+        cpu_percent,
+        pressure_cpu_percent: cpu_percent.map(|_| if node.faults.lacks_cpu() { 85.0 } else { 1.0 }),
+        memory_bytes: Some(node.memory_bytes),
+        ..VirtualMachine::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vip::VipMode;
+
+    fn new_model(colocated: usize) -> ClusterModel {
+        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 5).on_hypervisor(colocated);
+        model.advance(MonotonicTime(10_000));
+        model
+    }
+
+    fn vm(model: &ClusterModel, node: &str) -> VirtualMachine {
+        match model.probe_hypervisor(&node.to_owned(), ProbeKind::HypervisorVm).1 {
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => *vm,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn succeeds(model: &mut ClusterModel, operation: VmOperation) -> bool {
+        matches!(model.run_vm_operation(&"cp1".to_owned(), operation), (_, StepOutcome::Done(_)))
+    }
+
+    #[test]
+    fn operations_repair_vm_and_backup_lock_allows_only_resume() {
+        let cases = [
+            (VmFault::Stopped { on_purpose: false }, VmOperation::Start),
+            (VmFault::Reset, VmOperation::Resume),
+            (VmFault::Spinning, VmOperation::Reset),
+        ];
+        for (fault, operation) in cases {
+            let mut model = new_model(1);
+            model.set_vm_fault(&"cp1".to_owned(), fault, true);
+            assert!(vm(&model, "cp1").describe_problem().is_some(), "{fault:?}");
+            model.set_vm_fault(&"cp1".to_owned(), VmFault::Backup, true);
+            assert!(vm(&model, "cp1").active_operations().next().is_some(), "{operation:?}");
+            let resumed = succeeds(&mut model, operation);
+            assert_eq!(resumed, operation == VmOperation::Resume);
+            model.set_vm_fault(&"cp1".to_owned(), VmFault::Backup, false);
+            assert!(resumed || succeeds(&mut model, operation), "{operation:?}");
+            model.advance(MonotonicTime(200_000));
+            assert!(model.is_healthy() && vm(&model, "cp1").describe_problem().is_none(), "{operation:?}: {model:?}");
+        }
+        let mut model = new_model(1);
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Halted(MachineState::DiskFailed), true);
+        assert!(succeeds(&mut model, VmOperation::Resume) && vm(&model, "cp1").state == VmState::IoError);
+    }
+
+    #[test]
+    fn reset_keeps_vm_paused_and_fails_on_hung_qemu() {
+        let cp1 = "cp1".to_owned();
+        let mut paused = new_model(1);
+        paused.set_vm_fault(&cp1, VmFault::Halted(MachineState::Paused), true);
+        assert!(succeeds(&mut paused, VmOperation::Reset) && vm(&paused, "cp1").state == VmState::Prelaunch);
+        paused.advance(MonotonicTime(200_000));
+        assert_eq!(vm(&paused, "cp1").state, VmState::Prelaunch, "it waits for ever");
+        // A VM that is being backed up can be resumed.
+        paused.set_vm_fault(&cp1, VmFault::Backup, true);
+        assert!(succeeds(&mut paused, VmOperation::Resume) && vm(&paused, "cp1").state == VmState::Running);
+
+        let mut hung = new_model(1);
+        hung.set_vm_fault(&cp1, VmFault::QemuHung, true);
+        assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].is_reachable());
+        assert!(hung.probe_hypervisor(&cp1, ProbeKind::HypervisorVm).0 > Duration::from_secs(3));
+        assert!(!succeeds(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].is_up());
+    }
+
+    #[test]
+    fn higher_cpu_weight_ends_contention() {
+        let mut model = new_model(1);
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Busy), true);
+        model.sync_hypervisor();
+        assert!(model.nodes["cp1"].faults.lacks_cpu() && !model.nodes["cp2"].faults.lacks_cpu());
+        assert!(succeeds(&mut model, VmOperation::Prioritise) && !model.nodes["cp1"].faults.lacks_cpu());
+    }
+
+    #[test]
+    fn host_reboot_restarts_vms_except_manually_stopped() {
+        let mut model = new_model(2);
+        model.set_vm_fault(&"cp2".to_owned(), VmFault::Stopped { on_purpose: true }, true);
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), true);
+        model.sync_hypervisor();
+        assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine == MachineState::Off));
+        assert!(model.nodes["cp3"].is_up() && !succeeds(&mut model, VmOperation::Start));
+        let (_, outcome) = model.probe_hypervisor(&"cp1".to_owned(), ProbeKind::HypervisorHost);
+        assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)));
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), false);
+        model.advance(MonotonicTime(200_000));
+        assert!(model.nodes["cp1"].is_up() && model.nodes["cp2"].machine == MachineState::Off);
+        assert_eq!(vm(&model, "cp2").stopped_by, Some(VmStopInitiator::User(OPERATOR_USER.to_owned())));
+    }
+}

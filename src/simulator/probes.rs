@@ -1,0 +1,348 @@
+//! Simulated probe responses: the same observations that a real probe would return, including failures and timeouts.
+
+use std::time::Duration;
+
+use defib_engine::action::RestartableContainer;
+use defib_engine::observation::{
+    APISERVER, ApiserverStatus, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog, MachineIdentity, NodeName,
+    PodContainer, PodStartFailure, PodStartProblem, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement,
+    ProbeTarget, TalosService, TalosServices, TimeoutStage, TlsFault, UnknownCause, VipStatus,
+};
+use defib_engine::time::{MonotonicTime, UnixMs};
+
+use crate::ClusterModel;
+use crate::node::{ProcessState, SimulatedNode};
+use crate::vip::VipMode;
+use crate::world::START_TIME;
+
+/// The interval at which the kubelet repeats its back-off log line.
+const BACK_OFF_LOG_INTERVAL: Duration = Duration::from_secs(14);
+/// How long a connection attempt waits for an unresponsive machine.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// Every API server's certificate expires in 2036.
+const CERTIFICATE_EXPIRY: UnixMs = UnixMs(2_086_819_200_000);
+/// A slow disk delays a read by this much.
+const SLOW_DISK_DELAY: Duration = Duration::from_millis(600);
+
+/// Whether this kind was added after the first seeds were stored. This kind and all later ones draw no random numbers
+/// and have their own rounds, so stored seeds still give the same result. A new kind is the last row of the table, so
+/// it is one of them.
+pub(super) fn is_newer_than_seeds(kind: ProbeKind) -> bool {
+    kind >= ProbeKind::TalosStage
+}
+
+impl ClusterModel {
+    /// Returns the latency and the outcome of a probe that is sent now.
+    pub fn probe(&mut self, target: &ProbeTarget, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        let latency = if is_newer_than_seeds(kind) { 2 } else { self.latency_rng.between(1, 5) };
+        let latency = Duration::from_millis(latency);
+        let (delay, outcome) = self.probe_outcome(target, kind);
+        (latency + delay, outcome)
+    }
+
+    fn probe_outcome(&self, target: &ProbeTarget, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        let timeout = |stage| {
+            let delay =
+                if stage == TimeoutStage::Connect { CONNECT_TIMEOUT.min(kind.deadline()) } else { kind.deadline() };
+            (delay, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
+        };
+        if self.isolated {
+            return timeout(TimeoutStage::Connect);
+        }
+        match target {
+            ProbeTarget::NetworkCheck(_) => (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Canary)),
+            ProbeTarget::Vip(_) => {
+                match self.vip.holder.as_ref().and_then(|name| Some((name, self.nodes.get(name)?))) {
+                    Some((name, _)) if self.hidden.contains(name) => timeout(TimeoutStage::Connect),
+                    Some((name, node)) if node.is_reachable() => self.probe_apiserver(name, node, kind),
+                    _ => timeout(TimeoutStage::Connect),
+                }
+            }
+            ProbeTarget::Node(_, name) if kind.spec().requires == ProbeRequirement::Hypervisor => {
+                self.probe_hypervisor(name, kind)
+            }
+            ProbeTarget::Node(_, name) => match self.nodes.get_key_value(self.resolve(name)) {
+                Some((name, node)) if node.is_reachable() && !self.hidden.contains(name) => {
+                    if !node.is_up() {
+                        return timeout(TimeoutStage::Response);
+                    }
+                    self.probe_node(name, node, kind)
+                }
+                _ => timeout(TimeoutStage::Connect),
+            },
+            ProbeTarget::Local(_) if kind == ProbeKind::Workers => {
+                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Workers(self.workers())))
+            }
+            ProbeTarget::Local(_) if kind == ProbeKind::EtcdWorkloads => {
+                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdWorkloads(self.new_workloads())))
+            }
+            ProbeTarget::Local(_) => (Duration::ZERO, ProbeOutcome::Healthy(kind.empty_facts())),
+        }
+    }
+
+    fn probe_node(&self, name: &NodeName, node: &SimulatedNode, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        if node.faults.rejects_credentials {
+            return (Duration::ZERO, ProbeOutcome::Unknown(UnknownCause::Unauthorized("status 401".to_owned())));
+        }
+        let delay = if node.faults.lacks_cpu() { Duration::from_millis(400) } else { Duration::ZERO };
+        match kind {
+            ProbeKind::TalosServices => (delay, ProbeOutcome::Healthy(ProbeData::TalosServices(services(node)))),
+            ProbeKind::TalosContainers => {
+                (delay, ProbeOutcome::Healthy(ProbeData::TalosContainers(containers(name, node, self.vip.mode))))
+            }
+            ProbeKind::TalosKubeletLog => {
+                (delay, ProbeOutcome::Healthy(ProbeData::TalosKubeletLog(self.kubelet_log(node))))
+            }
+            ProbeKind::TalosDmesg => (delay, ProbeOutcome::Healthy(ProbeData::TalosDmesg(node.kernel_log(self.now)))),
+            ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
+                let (etcd_delay, outcome) = self.probe_etcd(name, node, kind);
+                (delay + etcd_delay, outcome)
+            }
+            ProbeKind::Apiserver => self.probe_apiserver(name, node, kind),
+            ProbeKind::TalosMachine => {
+                (delay, ProbeOutcome::Healthy(ProbeData::TalosMachine(Box::new(self.machine_metrics(node)))))
+            }
+            ProbeKind::EtcdMembers if self.etcd.is_serving(name) => {
+                (delay, ProbeOutcome::Healthy(ProbeData::EtcdMembers(self.member_list())))
+            }
+            ProbeKind::EtcdMembers | ProbeKind::EtcdMetrics if !node.etcd.is_running() => {
+                self.probe_etcd(name, node, kind)
+            }
+            ProbeKind::EtcdMembers => {
+                (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
+            }
+            ProbeKind::EtcdMetrics => {
+                (delay, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(self.etcd_metrics(name, node)))))
+            }
+            ProbeKind::EtcdNodeLeases => match self.probe_etcd(name, node, ProbeKind::EtcdReadLinearizable) {
+                (_, ProbeOutcome::Healthy(_)) => {
+                    (delay, ProbeOutcome::Healthy(ProbeData::EtcdNodeLeases(self.node_leases())))
+                }
+                failed => failed,
+            },
+            ProbeKind::EtcdLeaders => match self.probe_etcd(name, node, ProbeKind::EtcdReadLinearizable) {
+                (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(ProbeData::EtcdLeaders(self.leaders()))),
+                failed => failed,
+            },
+            ProbeKind::TalosStage => {
+                (delay, ProbeOutcome::Healthy(ProbeData::TalosStage(machine_stage(node).to_owned())))
+            }
+            ProbeKind::TalosIdentity => {
+                (delay, ProbeOutcome::Healthy(ProbeData::TalosIdentity(machine_identity(name, node))))
+            }
+            // An API server responds to every other request as it does to `/readyz`.
+            _ if kind.spec().requires == ProbeRequirement::Kubernetes => match self.probe_apiserver(name, node, kind) {
+                (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(kind.empty_facts())),
+                failed => failed,
+            },
+            // Nothing in the model changes these.
+            _ => (delay, ProbeOutcome::Healthy(kind.empty_facts())),
+        }
+    }
+
+    fn probe_etcd(&self, name: &NodeName, node: &SimulatedNode, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        match node.etcd {
+            ProcessState::Exited(_) => return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::Refused)),
+            ProcessState::Hung => {
+                return (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+            }
+            ProcessState::Running(_) => {}
+        }
+        if node.faults.etcd_expired_at.is_some() {
+            return (Duration::ZERO, ProbeOutcome::Unhealthy(expired_certificate()));
+        }
+        let latency = if node.faults.slow_disk { SLOW_DISK_DELAY } else { Duration::from_millis(1) };
+        match kind {
+            ProbeKind::EtcdReadLinearizable if !self.etcd.is_serving(name) => {
+                (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
+            }
+            ProbeKind::EtcdReadLinearizable => (latency, ProbeOutcome::Healthy(ProbeData::EtcdRead { latency })),
+            ProbeKind::EtcdReadSerializable => {
+                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::ZERO }))
+            }
+            _ => (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdStatus(self.etcd_status(name, node)))),
+        }
+    }
+
+    fn etcd_status(&self, name: &NodeName, node: &SimulatedNode) -> EtcdStatus {
+        let follows = self.etcd.is_serving(name) || self.etcd.peer_port_closed.contains(name);
+        let leader = if follows { self.etcd.leader.as_ref() } else { None };
+        let leader = leader.and_then(|leader| self.nodes.get(leader)).map_or(0, |node| node.number);
+        let mut errors = Vec::new();
+        if leader == 0 {
+            errors.push("etcdserver: no leader".to_owned());
+        }
+        if node.faults.no_space {
+            errors.push("memberID:1 alarm:NOSPACE".to_owned());
+        }
+        EtcdStatus {
+            cluster_id: 1,
+            member_id: node.number,
+            leader,
+            term: self.etcd.term,
+            index: self.etcd.index,
+            applied_index: self.etcd.index,
+            db_size_bytes: 40_000_000,
+            db_in_use_bytes: 30_000_000,
+            errors,
+            version: "3.6.16".to_owned(),
+            ..EtcdStatus::default()
+        }
+    }
+
+    fn probe_apiserver(&self, name: &NodeName, node: &SimulatedNode, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        if node.faults.rejects_credentials {
+            return (Duration::ZERO, ProbeOutcome::Unknown(UnknownCause::Unauthorized("status 401".to_owned())));
+        }
+        if !node.is_up() || node.apiserver == ProcessState::Hung || self.blackholed.contains(name) {
+            return (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        }
+        if !node.is_listening(self.now) {
+            return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::Refused));
+        }
+        if node.faults.apiserver_expired {
+            return (Duration::ZERO, ProbeOutcome::Unhealthy(expired_certificate()));
+        }
+        if node.faults.apiserver_overloaded {
+            let failure =
+                ProbeFailure::Status { code: 429, detail: "Too many requests, please try again later.".to_owned() };
+            return (Duration::ZERO, ProbeOutcome::Unhealthy(failure));
+        }
+        let ready = node.is_ready(self.etcd.is_serving(name), self.now);
+        let certificate_sha256 = format!("{:064x}", node.number);
+        if kind == ProbeKind::Vip {
+            let certificate_not_after = Some(CERTIFICATE_EXPIRY);
+            let facts = VipStatus { ready, certificate_sha256, certificate_not_after, ..VipStatus::default() };
+            return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Vip(facts)));
+        }
+        let failing_checks = match (ready, self.etcd.is_serving(name)) {
+            (true, _) => Vec::new(),
+            (false, true) => vec!["poststarthook/start-apiextensions-controllers".to_owned()],
+            (false, false) => vec!["etcd".to_owned(), "etcd-readiness".to_owned()],
+        };
+        let delay = if ready { Duration::ZERO } else { Duration::from_secs(2) };
+        let certificate_not_after = Some(CERTIFICATE_EXPIRY);
+        let facts = ApiserverStatus {
+            ready,
+            live: true,
+            failing_checks,
+            latency: delay,
+            certificate_sha256,
+            certificate_not_after,
+        };
+        (delay, ProbeOutcome::Healthy(ProbeData::Apiserver(facts)))
+    }
+
+    /// The back-off that the kubelet's log shows. A hung kubelet logs nothing.
+    fn logged_back_off(&self, node: &SimulatedNode) -> Option<CrashLoopBackOff> {
+        let (length, started) = node.back_off?;
+        if length < Duration::from_secs(10) || !node.kubelet.is_running() {
+            return None;
+        }
+        let elapsed = self.now.since(started);
+        let last_ms = elapsed.as_millis() % BACK_OFF_LOG_INTERVAL.as_millis();
+        Some(CrashLoopBackOff {
+            length,
+            first_logged_ago: elapsed,
+            last_logged_ago: Duration::from_millis(u64::try_from(last_ms).unwrap_or(0)),
+        })
+    }
+
+    fn kubelet_log(&self, node: &SimulatedNode) -> KubeletLog {
+        let back_off = self.logged_back_off(node);
+        let pull_fails = node.faults.image_unavailable
+            && node.kubelet.is_running()
+            && matches!(node.apiserver, ProcessState::Exited(_));
+        let pod_failure = if pull_fails {
+            Some(PodStartFailure {
+                kind: PodStartProblem::Image,
+                message: "Back-off pulling image \"registry.k8s.io/kube-apiserver:v1.34.4\"".to_owned(),
+                age: Duration::ZERO,
+            })
+        } else {
+            None
+        };
+        let last_exit = match node.apiserver {
+            ProcessState::Exited(at) => {
+                Some(ContainerExit { cause: node.exit_cause, log_line: String::new(), age: self.now.since(at) })
+            }
+            _ => None,
+        };
+        KubeletLog { back_off, pod_failure, last_exit }
+    }
+}
+
+fn machine_stage(node: &SimulatedNode) -> &'static str {
+    if node.faults.upgrading {
+        "upgrading"
+    } else if node.faults.shuts_down_at.is_some() {
+        "shutting down"
+    } else {
+        "running"
+    }
+}
+
+fn machine_identity(name: &NodeName, node: &SimulatedNode) -> MachineIdentity {
+    let member_id = if node.etcd.is_running() { Some(node.number) } else { None };
+    MachineIdentity { host_name: name.clone(), certificate_name: name.clone(), member_id, ..MachineIdentity::default() }
+}
+
+fn expired_certificate() -> ProbeFailure {
+    ProbeFailure::Tls { fault: TlsFault::Expired(None), detail: "the certificate has expired".to_owned() }
+}
+
+fn services(node: &SimulatedNode) -> TalosServices {
+    let service = |id: &str, process: ProcessState, healthy: bool| TalosService {
+        id: id.to_owned(),
+        state: if matches!(process, ProcessState::Exited(_)) { "Finished" } else { "Running" }.to_owned(),
+        healthy: Some(healthy),
+        was_healthy: !matches!(process, ProcessState::Exited(_)),
+        ..TalosService::default()
+    };
+    // When the running kubelet started, or when the last one exited.
+    let ran = match node.kubelet {
+        ProcessState::Running(since) => since,
+        _ => node.kubelet_ran_at,
+    };
+    let ran_at =
+        Some(UnixMs(START_TIME.0.saturating_add(node.faults.clock_offset_ms)).after(ran.since(MonotonicTime(0))));
+    TalosServices {
+        version: "v1.13.2".to_owned(),
+        services: vec![
+            if node.faults.upgrading {
+                TalosService {
+                    id: "kubelet".to_owned(),
+                    state: "Stopping".to_owned(),
+                    ran_at,
+                    ..TalosService::default()
+                }
+            } else {
+                // The health check only tests whether the main loop runs, which it still does in a wedged kubelet.
+                TalosService {
+                    ran_at,
+                    ..service("kubelet", node.kubelet, !matches!(node.kubelet, ProcessState::Exited(_)))
+                }
+            },
+            service("etcd", node.etcd, node.etcd.is_running()),
+            service("cri", ProcessState::Running(node.booted_at), !node.faults.runtime_hangs),
+        ],
+    }
+}
+
+/// The containers of the static pods. A VIP agent that hangs still has a running container. Talos's own agent has none.
+fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: VipMode) -> Vec<PodContainer> {
+    let container = |component: &str, pod_uid: String, number: u64, process: ProcessState| PodContainer {
+        name: component.to_owned(),
+        pod: format!("kube-system/{component}-{name}"),
+        pod_uid,
+        id: format!("{component}-{number}"),
+        running: !matches!(process, ProcessState::Exited(_)),
+    };
+    let apiserver = container(APISERVER, format!("uid-{}", node.number), node.container_count, node.apiserver);
+    if vip_mode != VipMode::KubeVip {
+        return vec![apiserver];
+    }
+    let name = RestartableContainer::KubeVip.name();
+    let kube_vip = container(name, format!("uid-{name}-{}", node.number), node.vip_agent_count, node.vip_agent);
+    vec![apiserver, kube_vip]
+}

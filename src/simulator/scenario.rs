@@ -1,0 +1,264 @@
+//! The named scenarios for `rehearse`: the two outages that defib was written for, two lab tests, and every single
+//! fault.
+//!
+//! A scenario is a list of events: what breaks when, and when it is repaired from outside. It does not describe what
+//! defib does.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::ClusterModel;
+use crate::fault::{Fault, FaultKind};
+use crate::memory::SMALL_BYTES;
+use crate::vip::VipMode;
+
+/// A single fault is cleared after this long. Faults that clear by themselves do so sooner.
+const DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(120);
+
+/// The duration of faults that defib detects or repairs late, such as those that need the hypervisor. Longer than a
+/// playbook's longest wait, its veto and a reboot together.
+const SLOW_REPAIR_DURATION: Duration = Duration::from_secs(900);
+/// The duration if defib first tries restarts that do not help. The reboot after them must wait for its cooldown.
+const ESCALATION_DURATION: Duration = Duration::from_secs(1_500);
+
+#[derive(Clone, Debug)]
+pub struct ScenarioEvent {
+    /// The time since the first event.
+    pub at: Duration,
+    /// `true` if the faults are injected, `false` if they are cleared.
+    pub injects: bool,
+    pub faults: Vec<Fault>,
+    /// The event in one sentence.
+    pub text: String,
+}
+
+impl fmt::Display for ScenarioEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", if self.injects { "BREAK" } else { "MEND " }, self.text)
+    }
+}
+
+/// A timeline of faults for `rehearse`.
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    pub name: String,
+    /// A one-line description.
+    pub description: String,
+    /// How the VIP is held.
+    pub vip_mode: VipMode,
+    /// How many nodes share the first host; `None` if there is no hypervisor that defib probes.
+    pub on_hypervisor: Option<usize>,
+    /// The events, in order. The first is at time zero.
+    pub events: Vec<ScenarioEvent>,
+    /// The index of the event from which the recovery time is measured. From then on, nothing prevents recovery.
+    pub recovery_from: usize,
+    /// The findings that defib must report.
+    pub expected_findings: &'static [&'static str],
+    /// An operator can prevent the outage, so the summary names the first step against its cause.
+    pub preventable: bool,
+}
+
+impl Scenario {
+    /// Builds the scenario's cluster, with all nodes healthy.
+    pub fn build_model(&self, seed: u64) -> ClusterModel {
+        let mut model = ClusterModel::healthy(3, self.vip_mode, seed);
+        // A machine that turns out too small has been so from the start.
+        for fault in self.events.iter().flat_map(|event| &event.faults) {
+            if fault.kind == FaultKind::SmallMachine
+                && let Some(node) = model.nodes.get_mut(&fault.node)
+            {
+                node.memory_bytes = SMALL_BYTES;
+            }
+        }
+        match self.on_hypervisor {
+            Some(colocated) => model.on_hypervisor(colocated),
+            None => model,
+        }
+    }
+
+    /// The time from the first event to the last.
+    pub fn duration(&self) -> Duration {
+        self.events.last().map_or(Duration::ZERO, |event| event.at)
+    }
+
+    /// The time from the first event to the one from which the recovery time is measured.
+    pub fn recovery_start(&self) -> Duration {
+        self.events.get(self.recovery_from).map_or(Duration::ZERO, |event| event.at)
+    }
+}
+
+/// Returns all scenarios: first the four with several events, then the single faults.
+pub fn all() -> Vec<Scenario> {
+    let faults = FaultKind::all().map(|(kind, name)| single_fault(kind, name));
+    [incident_a(), incident_b(), back_off(), vip_lost()].into_iter().chain(faults).collect()
+}
+
+pub fn find(name: &str) -> Option<Scenario> {
+    all().into_iter().find(|scenario| scenario.name == name)
+}
+
+fn event(at_s: u64, injects: bool, kind: FaultKind, nodes: &[&str], text: &str) -> ScenarioEvent {
+    let faults = nodes.iter().map(|node| Fault { kind, node: (*node).to_owned() }).collect();
+    ScenarioEvent { at: Duration::from_secs(at_s), injects, faults, text: text.to_owned() }
+}
+
+const ALL_NODES: &[&str] = &["cp1", "cp2", "cp3"];
+
+fn incident_a() -> Scenario {
+    Scenario {
+        name: "incident-a".to_owned(),
+        description:
+            "the workers on an overcommitted host starve its control planes: quorum and VIP are lost, and one machine \
+                freezes (the outage of 2026-02-17)"
+                .to_owned(),
+        vip_mode: VipMode::KubeVip,
+        on_hypervisor: Some(ALL_NODES.len()),
+        events: vec![
+            event(
+                0,
+                true,
+                FaultKind::HostStarves,
+                ALL_NODES,
+                "the workers on the host take its processors: cp1, cp2 and cp3 get next to nothing",
+            ),
+            event(10, true, FaultKind::VmFrozen, &["cp3"], "cp3 freezes: its kernel answers, nothing else does"),
+            event(420, false, FaultKind::HostStarves, ALL_NODES, "the workers need less; cp3 stays frozen"),
+            event(900, false, FaultKind::VmFrozen, &["cp3"], "the story ends"),
+        ],
+        recovery_from: 0,
+        expected_findings: &["host-starved", "etcd-quorum-lost", "vip-lost"],
+        preventable: true,
+    }
+}
+
+fn incident_b() -> Scenario {
+    let small = FaultKind::SmallMachine;
+    Scenario {
+        name: "incident-b".to_owned(),
+        description: "the kernel kills API servers again and again, because machines of 3 GiB run out of memory. Service flaps until \
+                a person gives them more (the outage of 2025-04-22)"
+            .to_owned(),
+        vip_mode: VipMode::KubeVip,
+        on_hypervisor: Some(1),
+        events: vec![
+            event(0, true, small, ALL_NODES, "a monitoring stack is installed: the API servers grow on machines of 3 GiB"),
+            event(900, false, small, ALL_NODES, "a person gives the machines 5 GiB"),
+        ],
+        recovery_from: 1,
+        expected_findings: &["machine-memory-short", "apiserver-oom-killed", "apiserver-crash-looping", "nodes-flapping"],
+        preventable: true,
+    }
+}
+
+fn back_off() -> Scenario {
+    Scenario {
+        name: "back-off".to_owned(),
+        description: "quorum is lost until the API servers are deep in back-off; the lab's first drill".to_owned(),
+        vip_mode: VipMode::KubeVip,
+        on_hypervisor: None,
+        events: vec![
+            event(0, true, FaultKind::FreezeMachine, &["cp3"], "cp3 is frozen whole: its kernel is silent, too"),
+            event(5, true, FaultKind::HangEtcd, &["cp2"], "cp2's etcd hangs: quorum is lost"),
+            event(345, false, FaultKind::HangEtcd, &["cp2"], "cp2's etcd goes on; cp3 stays frozen"),
+        ],
+        recovery_from: 2,
+        expected_findings: &["etcd-quorum-lost", "vip-lost"],
+        preventable: false,
+    }
+}
+
+fn vip_lost() -> Scenario {
+    let dead = FaultKind::KillVipAgent;
+    Scenario {
+        name: "vip-lost".to_owned(),
+        description: "nobody holds the VIP while every API server is ready: kube-vip hangs everywhere, and people are led past it \
+                until one is restarted"
+            .to_owned(),
+        vip_mode: VipMode::KubeVip,
+        on_hypervisor: None,
+        events: vec![
+            event(0, true, dead, ALL_NODES, "the VIP's agents on cp1, cp2 and cp3 do nothing any more"),
+            event(300, false, dead, ALL_NODES, "the VIP's agents go on, where defib has not restarted them"),
+        ],
+        recovery_from: 0,
+        expected_findings: &["vip-lost"],
+        preventable: false,
+    }
+}
+
+/// How long a single fault lasts. defib waits a long time before it changes a VM, because usually an operator stopped
+/// it. It also waits a long time if the failed component reports that it is healthy.
+fn fault_duration(kind: FaultKind) -> Duration {
+    match kind {
+        FaultKind::VmStopped | FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::VmFrozen => {
+            SLOW_REPAIR_DURATION
+        }
+        FaultKind::WedgeKubelet | FaultKind::HangRuntime => SLOW_REPAIR_DURATION,
+        FaultKind::LosePods => ESCALATION_DURATION,
+        _ => DEFAULT_FAULT_DURATION,
+    }
+}
+
+/// The findings that defib must report for a single fault: those of a kubelet that reports that it is healthy, and
+/// those that only the hypervisor can show.
+fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
+    match kind {
+        FaultKind::WedgeKubelet | FaultKind::LosePods => &["kubelet-wedged"],
+        FaultKind::HangRuntime => &["runtime-unhealthy"],
+        FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::VmShutDown => &["vm-stopped"],
+        FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::VmDiskFailed => &["vm-paused"],
+        FaultKind::VmFrozen => &["machine-frozen"],
+        FaultKind::QemuHung => &["vm-hung"],
+        FaultKind::VmBackup => &["vm-busy"],
+        FaultKind::HostDown => &["host-unreachable"],
+        FaultKind::HostBusy | FaultKind::HostStarves => &["host-starved"],
+        _ => &[],
+    }
+}
+
+fn single_fault(kind: FaultKind, name: &str) -> Scenario {
+    let duration_s = fault_duration(kind).as_secs();
+    // defib does not reboot a machine whose member leads etcd.
+    let (node, role) = match kind {
+        FaultKind::LosePods | FaultKind::HangRuntime => ("cp2", "which leads nothing"),
+        _ => ("cp1", "which holds the VIP and leads etcd"),
+    };
+    let revealing = kind.revealing_fault().map(|kind| Fault { kind, node: node.to_owned() });
+    let suffix = revealing.as_ref().map_or(String::new(), |fault| format!(", and {}", fault.kind.description()));
+    let mut injection = event(0, true, kind, &[node], &format!("{name} {node}: {}{suffix}", kind.description()));
+    injection.faults.extend(revealing);
+    Scenario {
+        name: name.to_owned(),
+        description: format!("on {node}, {role}: {}{suffix}", kind.description()),
+        vip_mode: VipMode::KubeVip,
+        on_hypervisor: if kind.is_hypervisor_fault() { Some(1) } else { None },
+        events: vec![
+            injection,
+            event(duration_s, false, kind, &[node], &format!("the rehearsal ends {name} on {node}")),
+        ],
+        recovery_from: 0,
+        expected_findings: expected_findings(kind),
+        preventable: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_unique_events_are_ordered_and_expected_findings_exist() {
+        let scenarios = all();
+        let names: std::collections::BTreeSet<_> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
+        assert_eq!(names.len(), scenarios.len());
+        for scenario in &scenarios {
+            assert!(scenario.events.first().is_some_and(|event| event.at.is_zero()), "{}", scenario.name);
+            assert!(scenario.events.windows(2).all(|pair| pair[0].at <= pair[1].at), "{}", scenario.name);
+            assert!(scenario.recovery_from < scenario.events.len(), "{}", scenario.name);
+            for rule in scenario.expected_findings {
+                assert!(defib_engine::diagnosis::find_rule(rule).is_some(), "{}: {rule}", scenario.name);
+            }
+        }
+        assert!(find("incident-a").is_some() && find("kill-etcd").is_some() && find("nothing").is_none());
+    }
+}

@@ -1,0 +1,118 @@
+//! Simulates which node holds the VIP, for the two implementations in use.
+//!
+//! kube-vip uses a Lease through the local API server and renews it every 2 s. The holder gives the VIP up after 10 s
+//! without a renewal. Another node takes it 15 s after the last renewal. The same identity can renew at once.
+//!
+//! Talos uses an election in etcd. The VIP is released immediately when quorum, the kubelet or the API server's pod is
+//! lost, and after 60 s if its holder stops responding.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::observation::NodeName;
+use defib_engine::time::MonotonicTime;
+
+use crate::etcd::SimulatedEtcd;
+use crate::node::{ProcessState, SimulatedNode};
+use crate::rng::SplitMix64;
+
+/// How the VIP is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VipMode {
+    /// kube-vip's Lease.
+    KubeVip,
+    /// Talos's own VIP.
+    Talos,
+}
+
+const RENEW_DEADLINE: Duration = Duration::from_secs(10);
+/// How long kube-vip's lease lasts.
+pub const LEASE_DURATION: Duration = Duration::from_secs(15);
+const SESSION_TTL: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug)]
+pub struct SimulatedVip {
+    pub mode: VipMode,
+    /// The node on which it is configured now.
+    pub holder: Option<NodeName>,
+    /// The node that has the lease, or that won the election.
+    owner: NodeName,
+    renewed_at: MonotonicTime,
+    /// Other nodes try to take it after this time.
+    takeover_at: MonotonicTime,
+}
+
+impl SimulatedVip {
+    /// Held by this node.
+    pub fn held_by(node: NodeName, mode: VipMode) -> SimulatedVip {
+        SimulatedVip {
+            mode,
+            holder: Some(node.clone()),
+            owner: node,
+            renewed_at: MonotonicTime(0),
+            takeover_at: MonotonicTime(0),
+        }
+    }
+
+    /// Advances the time to `now`.
+    pub fn advance(
+        &mut self,
+        nodes: &BTreeMap<NodeName, SimulatedNode>,
+        etcd: &SimulatedEtcd,
+        rng: &mut SplitMix64,
+        now: MonotonicTime,
+    ) {
+        let can_hold = |name: &NodeName| {
+            nodes.get(name).is_some_and(|node| can_hold_vip(self.mode, node, etcd.is_serving(name), now))
+        };
+        let agent_runs =
+            |name: &NodeName| nodes.get(name).is_some_and(|node| node.is_up() && node.vip_agent.is_running());
+        if can_hold(&self.owner) {
+            self.renewed_at = now;
+            self.holder = Some(self.owner.clone());
+            self.takeover_at = now + self.takeover_delay() + Duration::from_millis(rng.between(0, 2_000));
+            return;
+        }
+        // A running agent gives the VIP up by itself. An agent that does not run leaves the VIP on its node.
+        let agent_dead = nodes.get(&self.owner).is_some_and(|node| node.is_up() && !node.vip_agent.is_running());
+        let releases = match self.mode {
+            VipMode::KubeVip => now.since(self.renewed_at) >= RENEW_DEADLINE && agent_runs(&self.owner),
+            VipMode::Talos => agent_runs(&self.owner),
+        };
+        if releases || agent_dead {
+            self.holder = None;
+            if self.mode == VipMode::Talos && releases {
+                self.takeover_at = self.takeover_at.min(now + Duration::from_millis(rng.between(1_000, 2_000)));
+            }
+        }
+        if now >= self.takeover_at {
+            let candidates: Vec<NodeName> = nodes.keys().filter(|name| can_hold(name)).cloned().collect();
+            if let Some(successor) = rng.choose(&candidates) {
+                self.owner = successor.clone();
+                self.holder = Some(successor.clone());
+                self.renewed_at = now;
+            }
+        }
+    }
+
+    fn takeover_delay(&self) -> Duration {
+        match self.mode {
+            VipMode::KubeVip => LEASE_DURATION,
+            VipMode::Talos => SESSION_TTL,
+        }
+    }
+}
+
+/// Whether this node may hold the VIP.
+fn can_hold_vip(mode: VipMode, node: &SimulatedNode, etcd_serving: bool, now: MonotonicTime) -> bool {
+    let agent_runs = node.is_up() && node.vip_agent.is_running();
+    match mode {
+        VipMode::KubeVip => agent_runs && node.is_ready(etcd_serving, now),
+        VipMode::Talos => {
+            agent_runs
+                && etcd_serving
+                && node.kubelet.is_running()
+                && !matches!(node.apiserver, ProcessState::Exited(_))
+        }
+    }
+}

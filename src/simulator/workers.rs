@@ -1,0 +1,89 @@
+//! The workers of a modelled cluster, and what is installed on them.
+//!
+//! Workers always report, unless the control plane machines are too small. Then the workers are too small as well, as
+//! in incident B: the first worker's kernel kills its kubelet every few minutes. The status version is the incident's;
+//! the sizes and the timing are made up.
+
+use std::time::Duration;
+
+use defib_engine::observation::{NewWorkloads, OomKill, ProbeKind, WorkerMachine, WorkerNode, WorkerPool};
+use defib_engine::time::MonotonicTime;
+
+use crate::{ClusterModel, WORKER_COUNT};
+
+const GIB: u64 = 1 << 30;
+/// The first worker reports for this long, and then is lost for as long.
+const FLAP_HALF_PERIOD: Duration = Duration::from_secs(75);
+const STATUS_VERSION: u64 = 170;
+
+impl ClusterModel {
+    /// Counts the state changes of the first worker.
+    pub(super) fn advance_workers(&mut self) {
+        let small = self.small_since();
+        let lost = small.is_some_and(|since| self.now.since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
+        self.flapping_worker.small = small.is_some();
+        if lost != self.flapping_worker.is_lost() {
+            self.flapping_worker.changes += 1;
+            self.flapping_worker.changed_at = self.now;
+        }
+    }
+
+    /// Returns incident B's monitoring stack, in the one probe result after it was installed.
+    pub(crate) fn new_workloads(&self) -> NewWorkloads {
+        let within = ProbeKind::EtcdWorkloads.interval();
+        let is_new = self.small_since().is_some_and(|since| self.now.since(since) < within);
+        let names = if is_new { vec!["Helm release monitoring/stack".to_owned()] } else { Vec::new() };
+        NewWorkloads { names, more: 0, within }
+    }
+
+    fn small_since(&self) -> Option<MonotonicTime> {
+        self.nodes.values().filter_map(|node| node.faults.small_since).min()
+    }
+
+    pub(crate) fn workers(&self) -> WorkerPool {
+        let FlappingWorker { changes, changed_at, small } = self.flapping_worker;
+        let lost = self.flapping_worker.is_lost();
+        let changed_ago = self.now.since(changed_at);
+        let ago = if lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
+        let kill = OomKill { process: "kubelet".to_owned(), age: ago, ..OomKill::default() };
+        let machine = WorkerMachine {
+            memory_total_bytes: if small { 2 * GIB } else { 4 * GIB },
+            memory_available_bytes: if small { GIB / 4 } else { 2 * GIB },
+            booted_ago: WorkerPool::HISTORY_WINDOW,
+            oom_kills: if small { vec![kill] } else { Vec::new() },
+            status_versions: Some((STATUS_VERSION, STATUS_VERSION + changes)),
+        };
+        let name = "worker1".to_owned();
+        let address = Some("192.0.2.21".to_owned());
+        let first = WorkerNode {
+            name,
+            address,
+            lost,
+            transitions: changes,
+            changed_ago,
+            machine: Some(machine),
+            ..WorkerNode::default()
+        };
+        let changed_recently = changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW;
+        WorkerPool {
+            total: Some(WORKER_COUNT),
+            lost: lost.into(),
+            unhealthy: if changed_recently { vec![first] } else { Vec::new() },
+            ..WorkerPool::default()
+        }
+    }
+}
+
+/// The state of the first worker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FlappingWorker {
+    changes: u64,
+    changed_at: MonotonicTime,
+    small: bool,
+}
+
+impl FlappingWorker {
+    fn is_lost(self) -> bool {
+        self.changes % 2 == 1
+    }
+}

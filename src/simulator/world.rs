@@ -1,0 +1,377 @@
+//! The environment of the daemon's loop, in virtual time: the model responds to probes and steps with the same
+//! contracts as the real clients.
+//!
+//! Nothing blocks: the caller jumps to [`SimulatedWorld::next_event_at`]. At most one probe per target and kind is in
+//! flight, and further requests for it are coalesced. Every started step ends exactly once. The same seed, faults and
+//! steps give the same results. The caller owns the loop, the journal and the pace of time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::action::{Action, RestartableContainer, RestartableService};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{
+    ClusterId, NodeName, Observation, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeTarget,
+    TimeoutStage, UnknownCause,
+};
+use defib_engine::playbook::Playbook;
+use defib_engine::record::{StepId, StepOutcome};
+use defib_engine::schedule::ProbeSchedule;
+use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::time::{MonotonicTime, UnixMs};
+
+use crate::ClusterModel;
+use crate::node::{ProcessState, SimulatedNode};
+use crate::probes::is_newer_than_seeds;
+use crate::vip::VipMode;
+
+/// The name of the modelled cluster.
+pub const CLUSTER: &str = "model";
+/// The wall clock at tick 0: 2026-02-17, the day of incident A.
+pub const START_TIME: UnixMs = UnixMs(1_771_286_400_000);
+/// Always responds, unless defib is isolated.
+const NETWORK_CHECK_ADDRESS: &str = "192.0.2.254:53";
+
+/// The time from a restart request to its response.
+const RESTART_LATENCY: Duration = Duration::from_millis(700);
+
+/// How often to check whether a stalled response can be delivered.
+const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A step that the simulation executes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SimulatedStep {
+    pub id: StepId,
+    pub node: NodeName,
+    pub action: Action,
+}
+
+/// The model and all events in flight to the daemon.
+#[derive(Debug)]
+pub struct SimulatedWorld {
+    pub model: ClusterModel,
+    now: MonotonicTime,
+    /// The kinds that were added later are last and have their own rounds; see [`is_newer_than_seeds`].
+    probes: Vec<(ProbeTarget, ProbeKind)>,
+    /// The probes in flight, by index. `true` if requested again since.
+    in_flight: BTreeMap<usize, bool>,
+    schedule: ProbeSchedule,
+    newer_schedule: ProbeSchedule,
+    /// The index of the first kind that was added later.
+    first_newer: usize,
+    queue: BTreeMap<(MonotonicTime, u64), QueuedEvent>,
+    sequence: u64,
+    /// Kubelet restarts in progress, and when each ends. Without its caller, Talos does not start what it has stopped.
+    restarts: Vec<(NodeName, MonotonicTime)>,
+    /// The next restart loses its connection.
+    pub drop_next_restart: bool,
+    /// See [`restrict_to_talos_probes`].
+    talos_only: bool,
+}
+
+#[derive(Debug)]
+enum QueuedEvent {
+    ProbeResult(usize, Observation),
+    Engine(EngineEvent),
+}
+
+/// Settings with one modelled cluster of this many nodes. Every common probe is configured, and every playbook that can
+/// be allowed is allowed.
+pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
+    // Not every model has a hypervisor; see `enable_hypervisor_probes`.
+    let probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Canary);
+    let cluster = ClusterSettings {
+        nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
+        enabled_probes: probes.collect(),
+        allowed_playbooks: playbooks
+            .iter()
+            .filter(|playbook| !playbook.is_manual_only())
+            .map(|playbook| playbook.name.clone())
+            .collect(),
+        ..ClusterSettings::default()
+    };
+    FleetSettings {
+        mode,
+        clusters: BTreeMap::from([(CLUSTER.to_owned(), cluster)]),
+        network_checks: vec![NETWORK_CHECK_ADDRESS.to_owned()],
+        playbooks,
+        ..FleetSettings::default()
+    }
+}
+
+/// Adds the probes of the hypervisor to these clusters. Only for models that have one.
+pub fn enable_hypervisor_probes(settings: &mut FleetSettings) {
+    for cluster in settings.clusters.values_mut() {
+        cluster.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor));
+    }
+}
+
+/// Keeps only the probes that a talosconfig alone enables. defib then queries etcd through Talos.
+pub fn restrict_to_talos_probes(settings: &mut FleetSettings) {
+    let needs_etcd_credential =
+        |kind: &ProbeKind| matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics);
+    for cluster in settings.clusters.values_mut() {
+        cluster.enabled_probes.retain(|kind| !needs_etcd_credential(kind));
+    }
+}
+
+impl SimulatedWorld {
+    /// A world with this model and every probe that the settings allow. The settings must have one cluster.
+    pub fn new(settings: &FleetSettings, model: ClusterModel, seed: u64) -> SimulatedWorld {
+        let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
+        let (newer, mut probes): (Vec<_>, Vec<_>) =
+            enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| is_newer_than_seeds(*kind));
+        let intervals = |probes: &[(ProbeTarget, ProbeKind)]| probes.iter().map(|(_, kind)| kind.interval()).collect();
+        let newer_intervals = intervals(&newer);
+        let first_newer = probes.len();
+        let talos_only = !probes.iter().any(|(_, kind)| *kind == ProbeKind::EtcdReadSerializable);
+        let schedule = ProbeSchedule::new(intervals(&probes), seed, MonotonicTime(0));
+        probes.extend(newer);
+        SimulatedWorld {
+            model,
+            now: MonotonicTime(0),
+            schedule,
+            newer_schedule: ProbeSchedule::new(newer_intervals, seed, MonotonicTime(0)),
+            first_newer,
+            probes,
+            in_flight: BTreeMap::new(),
+            queue: BTreeMap::new(),
+            sequence: 0,
+            restarts: Vec::new(),
+            drop_next_restart: false,
+            talos_only,
+        }
+    }
+
+    /// The time of the next event if the daemon does nothing.
+    pub fn next_event_at(&self) -> Option<MonotonicTime> {
+        let queued = self.queue.keys().next().map(|(at, _)| *at);
+        [queued, self.schedule.next_due(), self.newer_schedule.next_due()].into_iter().flatten().min()
+    }
+
+    /// Advances the time and returns the events for the daemon. Sends no probes unless `listening` is set.
+    pub fn advance(&mut self, to: MonotonicTime, listening: bool) -> Vec<EngineEvent> {
+        self.now = to.max(self.now);
+        self.model.advance(self.now);
+        while let Some(index) = self.take_due() {
+            if listening && !self.in_flight.contains_key(&index) {
+                self.send(index);
+            }
+        }
+        let mut events = Vec::new();
+        while let Some(entry) = self.queue.first_entry()
+            && entry.key().0 <= self.now
+        {
+            match entry.remove() {
+                QueuedEvent::Engine(event) => events.push(event),
+                QueuedEvent::ProbeResult(index, observation) if self.is_stalled(&observation) => {
+                    self.enqueue(self.now + STALL_RETRY_INTERVAL, QueuedEvent::ProbeResult(index, observation));
+                }
+                QueuedEvent::ProbeResult(index, observation) => {
+                    events.push(EngineEvent::Observed(observation));
+                    if self.in_flight.remove(&index) == Some(true) {
+                        self.send(index);
+                    }
+                }
+            }
+        }
+        events
+    }
+
+    /// Sends a probe immediately, or right after the same probe that is in flight.
+    pub fn request_probe(&mut self, target: &ProbeTarget, kind: ProbeKind) {
+        let Some(index) = self.probes.iter().position(|probe| (&probe.0, probe.1) == (target, kind)) else { return };
+        match self.in_flight.get_mut(&index) {
+            Some(again) => *again = true,
+            None => self.send(index),
+        }
+    }
+
+    /// Executes a step. Its outcome follows later as an event.
+    pub fn start_step(&mut self, step: &StepPermit) -> SimulatedStep {
+        let simulated =
+            SimulatedStep { id: step.id().clone(), node: step.node().clone(), action: step.action().clone() };
+        let (delay, outcome) = self.perform(&simulated);
+        self.emit(delay, EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
+        simulated
+    }
+
+    /// Sends an event to the daemon after a delay.
+    pub fn emit(&mut self, delay: Duration, event: EngineEvent) {
+        self.enqueue(self.now + delay, QueuedEvent::Engine(event));
+    }
+
+    /// Simulates the daemon's exit. Events in flight are lost, and a step that needs its caller stays incomplete.
+    pub fn disconnect(&mut self) {
+        for (name, _) in self.restarts.drain(..).filter(|(_, until)| *until > self.now) {
+            if let Some(node) = self.model.nodes.get_mut(&name) {
+                node.leave_kubelet_stopped(self.now);
+            }
+        }
+        self.queue.clear();
+        self.in_flight.clear();
+    }
+
+    fn take_due(&mut self) -> Option<usize> {
+        let to_index = |due: usize| self.first_newer + due;
+        self.schedule.take_due(self.now).or_else(|| self.newer_schedule.take_due(self.now).map(to_index))
+    }
+
+    fn send(&mut self, index: usize) {
+        let Some((target, kind)) = self.probes.get(index).cloned() else { return };
+        self.in_flight.insert(index, false);
+        let sent_at = self.now;
+        let (mut delay, mut outcome) = self.model.probe(&target, kind);
+        let relayed = self.talos_only && kind.spec().requires == ProbeRequirement::EtcdOrTalos;
+        if relayed {
+            (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
+        }
+        let path = if relayed { ProbePath::Talos } else { kind.spec().path };
+        let finished_at = sent_at + delay;
+        let observation = Observation { target, path, kind, sent_at, finished_at, outcome };
+        self.enqueue(finished_at, QueuedEvent::ProbeResult(index, observation));
+    }
+
+    /// Simulates Talos relaying the response of its local etcd member. If the member fails, Talos waits for it. The
+    /// member list needs a quorum.
+    fn relay_through_talos(
+        &self,
+        target: &ProbeTarget,
+        kind: ProbeKind,
+        delay: Duration,
+        outcome: ProbeOutcome,
+    ) -> (Duration, ProbeOutcome) {
+        let name = target.node().map(|node| self.model.resolve(node).clone()).unwrap_or_default();
+        if self.model.nodes.get(&name).is_some_and(|node| node.faults.rejects_credentials) {
+            return (delay, ProbeOutcome::Unknown(UnknownCause::Unauthorized("not authorized".to_owned())));
+        }
+        let leaderless = kind == ProbeKind::EtcdMembers && !self.model.etcd.is_serving(&name);
+        match outcome {
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect) | ProbeFailure::Unreachable) => {
+                (delay, outcome)
+            }
+            ProbeOutcome::Healthy(_) if !leaderless => (delay, outcome),
+            _ => (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))),
+        }
+    }
+
+    /// Whether the response has arrived but defib's own side does not receive it.
+    fn is_stalled(&self, observation: &Observation) -> bool {
+        let exempt = matches!(observation.kind.spec().path, ProbePath::Talos | ProbePath::Hypervisor);
+        !exempt && observation.target.node().is_some_and(|node| self.model.stalled.contains(node))
+    }
+
+    fn perform(&mut self, step: &SimulatedStep) -> (Duration, StepOutcome) {
+        let now = self.now;
+        let hidden = self.model.isolated || self.model.hidden.contains(&step.node);
+        if let Action::Vm { operation, .. } = &step.action {
+            return self.model.run_vm_operation(&step.node, *operation);
+        }
+        let step = &SimulatedStep { node: self.model.resolve(&step.node).clone(), ..step.clone() };
+        let node = match self.model.nodes.get_mut(&step.node) {
+            Some(node) if node.is_up() && !hidden => node,
+            _ => {
+                let reason = format!("cannot dial {}: connect-timeout", step.node);
+                return (Duration::from_secs(1), StepOutcome::Failed(reason));
+            }
+        };
+        let rejects_credentials = node.faults.rejects_credentials;
+        let refused =
+            || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
+        match &step.action {
+            Action::CollectEvidence => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
+            Action::ReclaimSpace { .. } | Action::MoveLeader { .. } if self.talos_only => {
+                (Duration::ZERO, StepOutcome::Failed("no credential for etcd is configured".to_owned()))
+            }
+            // defib contacts each member directly, with its own etcd credential.
+            Action::ReclaimSpace { .. } => self.reclaim_space(),
+            Action::MoveLeader { to, .. } => self.model.etcd.move_leader(&step.node, to.as_ref()),
+            Action::ReplaceMember { .. } => {
+                let reason = "the model's members lose no data and are never removed";
+                (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
+            }
+            _ if rejects_credentials => refused(),
+            // The kubelet runs in a container, too.
+            Action::RestartService { .. } | Action::StartService { .. } | Action::RestartContainer { .. }
+                if node.faults.runtime_hangs =>
+            {
+                (Duration::from_secs(15), StepOutcome::Failed("the container runtime does not answer".to_owned()))
+            }
+            Action::RestartService { .. } if std::mem::take(&mut self.drop_next_restart) => {
+                node.leave_kubelet_stopped(now);
+                (RESTART_LATENCY / 2, StepOutcome::Unknown("no clear answer: reset".to_owned()))
+            }
+            Action::RestartService { service: RestartableService::Kubelet, .. } => {
+                node.restart_kubelet(now);
+                self.restarts.retain(|(_, until)| *until > now);
+                self.restarts.push((step.node.clone(), now + RESTART_LATENCY));
+                (RESTART_LATENCY, StepOutcome::Done("restarted".to_owned()))
+            }
+            Action::StartService { service: RestartableService::Kubelet, .. } => {
+                if !node.kubelet.is_running() {
+                    node.restart_kubelet(now);
+                }
+                (Duration::from_millis(300), StepOutcome::Done("started".to_owned()))
+            }
+            Action::RestartContainer { container, .. } => stop_container(node, container, self.model.vip.mode, now),
+            Action::Vm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),
+            Action::RebootNode { .. } => {
+                node.reboot(now);
+                (Duration::from_millis(300), StepOutcome::Done("boots".to_owned()))
+            }
+        }
+    }
+
+    /// Clears the NOSPACE state of all members. Every member must respond to defib and follow a leader.
+    fn reclaim_space(&mut self) -> (Duration, StepOutcome) {
+        let unresponsive = |name: &&NodeName| self.model.hidden.contains(*name) || !self.model.etcd.is_serving(name);
+        if let Some(name) = self.model.nodes.keys().find(unresponsive) {
+            let reason = format!("{name} does not answer: response-timeout; so far: nothing was changed");
+            return (Duration::from_secs(5), StepOutcome::Failed(reason));
+        }
+        for node in self.model.nodes.values_mut() {
+            node.faults.no_space = false;
+        }
+        (Duration::from_secs(20), StepOutcome::Done("compacted, defragmented, disarmed".to_owned()))
+    }
+
+    fn enqueue(&mut self, at: MonotonicTime, item: QueuedEvent) {
+        self.sequence += 1;
+        self.queue.insert((at, self.sequence), item);
+    }
+}
+
+/// Stops a container, which the kubelet then restarts.
+fn stop_container(
+    node: &mut SimulatedNode,
+    container: &RestartableContainer,
+    vip_mode: VipMode,
+    now: MonotonicTime,
+) -> (Duration, StepOutcome) {
+    let (process, listed) = match container {
+        RestartableContainer::KubeApiserver => (node.apiserver, true),
+        // No container holds Talos's own VIP.
+        RestartableContainer::KubeVip => (node.vip_agent, vip_mode == VipMode::KubeVip),
+    };
+    if !listed || matches!(process, ProcessState::Exited(_)) {
+        let reason = format!("no container {} runs", container.name());
+        return (Duration::from_millis(200), StepOutcome::Failed(reason));
+    }
+    match container {
+        RestartableContainer::KubeApiserver => node.kill_apiserver(now),
+        RestartableContainer::KubeVip => node.kill_vip_agent(now),
+    }
+    (Duration::from_secs(1), StepOutcome::Done("stopped".to_owned()))
+}
+
+/// Every probe that the settings allow.
+fn enabled_probes(cluster: &ClusterId, settings: &FleetSettings) -> Vec<(ProbeTarget, ProbeKind)> {
+    let Some(cluster_settings) = settings.clusters.get(cluster) else { return Vec::new() };
+    let with_targets = |&kind: &ProbeKind| {
+        kind.targets(cluster, &cluster_settings.nodes).into_iter().map(move |target| (target, kind))
+    };
+    let network_checks =
+        settings.network_checks.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+    cluster_settings.enabled_probes.iter().flat_map(with_targets).chain(network_checks).collect()
+}

@@ -1,0 +1,11 @@
+//! Access to the machine that defib runs on: clocks, files, secrets, users and listening sockets.
+
+pub mod awake_time;
+pub mod clock;
+pub mod file;
+pub mod listener;
+pub mod private_files;
+pub mod secret;
+pub mod subsystem_health;
+pub mod user;
+pub mod wall_clock;
