@@ -10,18 +10,17 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use defib_transport::certificate::{
+    COMMON_NAME, GENERALIZED_TIME, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, ORGANIZATION, SEQUENCE, SET, UTC_TIME,
+    common_name, is_ca, organizations, subject_der, subject_key_id, validity,
+};
+use defib_transport::tls::{PemSource, TlsCredentialError, load_certified_key};
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use rustls::SignatureScheme;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SigningKey;
-
-use crate::client::certificate::{
-    COMMON_NAME, GENERALIZED_TIME, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, ORGANIZATION, SEQUENCE, SET, UTC_TIME,
-    common_name, is_ca, organizations, subject_der, subject_key_id, validity,
-};
-use crate::client::tls::{PemSource, TlsCredentialError, load_certified_key};
 
 /// A certificate is backdated by this much, to allow for clock skew.
 const CLOCK_SKEW: Duration = Duration::from_secs(3_600);

@@ -9,18 +9,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_config::{ClusterConfig, NodeConfig, VipConfig};
 use defib_engine::observation::{ProbeKind, ProbeTarget};
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::tls::PemCredentialLoader;
 use tokio::sync::mpsc;
 
 use crate::client::cluster_api::ClusterApiClient;
 use crate::client::credential::for_kubernetes;
-use crate::client::credential_cache::CredentialCache;
 use crate::client::disconnect::OnDisconnect;
 use crate::client::endpoint::ControlPlaneEndpoint;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::exposition::MetricsClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::talos::{ConfigFileCredential, TalosClient};
-use crate::client::tls::PemCredentialLoader;
 use crate::hypervisor::{self, HypervisorDriver, VmHandle};
 
 /// Capacity of the disconnect queue. Further disconnects are dropped, and the next scheduled probe detects the problem.

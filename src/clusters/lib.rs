@@ -8,7 +8,5 @@ pub mod client;
 pub mod clients;
 pub mod execute;
 pub mod hypervisor;
-pub mod logs;
-pub mod metrics_auth;
 pub mod observe;
 pub mod snapshot;

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use defib_engine::observation::EtcdStatus;
 use defib_system::private_files;
+use defib_transport::ProbeError;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
-use crate::client::ProbeError;
 use crate::client::etcd::{EtcdMemberClient, EtcdSnapshotStream};
 
 mod directory;

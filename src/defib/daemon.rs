@@ -40,7 +40,6 @@ use std::time::Duration;
 use assembly::{AssembledDaemon, DaemonParts};
 pub use constraints::map_host_names;
 use defib_clusters::api_fallback::ApiFallbacks;
-use defib_clusters::logs::LogDirectory;
 use defib_config::Config;
 use defib_engine::event::{EngineEvent, StepPermit};
 use defib_engine::fleet::FleetSettings;
@@ -51,6 +50,7 @@ use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::body::{StartBody, TextBody};
 use defib_journal::{JournalError, NewRecord, RecordBody, WriteBatch};
+use defib_node_logs::LogDirectory;
 use defib_presentation::hub::{QueuedCommand, StatusHub};
 use defib_presentation::web::WebListener;
 use defib_presentation::{metrics, web};
@@ -144,6 +144,7 @@ pub async fn run(
     let signals = listen_for_signals()?;
     let mut startup = DaemonStartup::open(&config, clock)?;
     let recorder = metrics::install_recorder()?;
+    defib_clusters::api_fallback::describe_metrics();
     // Start these first, so that clients that reconnect after a crash get the same route as before.
     let routes = &startup.constraints.state_at(clock.now()).routes;
     let fallbacks = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::ApiFallback)?;

@@ -9,10 +9,7 @@ use std::path::{Path, PathBuf};
 use defib_clusters::api_fallback::kubeconfig;
 use defib_clusters::api_fallback::kubeconfig::FallbackKubeconfigError;
 use defib_clusters::client::credential::{ConfigFileCredential, CredentialError};
-use defib_clusters::client::tls::{PemCredentialLoader, TlsCredentialError};
 use defib_clusters::hypervisor::proxmox::api as proxmox;
-use defib_clusters::metrics_auth;
-use defib_clusters::metrics_auth::MetricsAuthError;
 use defib_config::{
     CREDENTIALS_DIR_VAR, ClusterConfig, Config, HypervisorConfig, KubernetesCredential, ProxmoxTokenConfig,
     ProxmoxTrust, ReceiverConfig,
@@ -22,6 +19,9 @@ use defib_presentation::notify;
 use defib_presentation::notify::SendError;
 use defib_system::secret::{SecretError, SecretKind};
 use defib_system::{file, private_files, secret};
+use defib_transport::metrics_auth;
+use defib_transport::metrics_auth::MetricsAuthError;
+use defib_transport::tls::{PemCredentialLoader, TlsCredentialError};
 
 /// One problem with a file.
 #[derive(Clone, Debug, PartialEq, Eq)]

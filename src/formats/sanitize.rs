@@ -84,6 +84,16 @@ impl<W: io::Write> io::Write for SingleLineWriter<W> {
     }
 }
 
+/// At most this many characters of a text from the server are shown.
+pub const MAX_DETAIL_CHARS: usize = 160;
+
+/// Truncates text from the server to one line without control characters, which could move a terminal's cursor. Also
+/// replaces backticks, which mark defib's own commands.
+pub fn sanitize_detail(text: &str) -> String {
+    let blank_control = |c: char| if c.is_control() { ' ' } else { c };
+    replace_backticks(&text.trim().chars().take(MAX_DETAIL_CHARS).map(blank_control).collect::<String>())
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Write;

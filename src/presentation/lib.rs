@@ -10,8 +10,3 @@ pub mod notify;
 mod recent_changes;
 pub mod report;
 pub mod web;
-
-#[cfg(test)]
-#[expect(dead_code, reason = "the receivers' tests need a part of the clients' servers")]
-#[path = "../clusters/client/testing.rs"]
-mod testing;

@@ -101,7 +101,6 @@ pub fn install_recorder() -> Result<PrometheusHandle, BuildError> {
     describe_gauge!(JOURNAL_UP, "1 while the journal takes what it is given");
     describe_gauge!(ROUTE_DIRECT, "1 while people are sent to a node because the VIP is dead");
     describe_gauge!(ROUTE_READY, "API servers that are ready");
-    defib_clusters::api_fallback::describe_metrics();
     describe_gauge!(
         SNAPSHOT_TIMESTAMP,
         "when the newest snapshot of etcd that is kept was taken; where a schedule is configured"

@@ -10,14 +10,12 @@ use std::sync::LazyLock;
 
 use defib::compose;
 use defib::daemon::replay;
+use defib_clusters::client::talos;
 use defib_clusters::client::talos::CredentialError;
-use defib_clusters::client::tls::PemCredentialLoader;
-use defib_clusters::client::{certificate, talos};
 use defib_clusters::hypervisor::proxmox::api::{
     ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxVmConfig,
     ProxmoxVmStatus, Upid,
 };
-use defib_clusters::observe::klog;
 use defib_config::playbook;
 use defib_engine::action::ActionClass;
 use defib_engine::time::UnixMs;
@@ -26,8 +24,11 @@ use defib_formats::yaml;
 use defib_formats::yaml::{YamlErrors, YamlNode, YamlReader, YamlValue};
 use defib_journal::recording::{Recording, RecordingError};
 use defib_journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
+use defib_node_logs::parsers::klog;
 use defib_presentation::report::line;
 use defib_presentation::web::routes;
+use defib_transport::certificate;
+use defib_transport::tls::PemCredentialLoader;
 use ring::digest::{SHA256, digest};
 use rusqlite::{Connection, params};
 

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::credential_cache::CredentialCache;
 use defib_clusters::client::etcd::EtcdMemberClient;
-use defib_clusters::client::tls::PemCredentialLoader;
 use defib_engine::observation::EtcdStatus;
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::tls::PemCredentialLoader;
 
 use crate::support::E2eContext;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use defib_clusters::client::ProbeError;
 use defib_clusters::client::talos::TalosActionError;
 use defib_engine::action::RebootMode;
 use defib_engine::observation::UnknownCause;
 use defib_lab::LabNode;
 use defib_lab::fault::{LabFault, LabFaultKind};
+use defib_transport::ProbeError;
 
 use crate::metrics::machine_metrics;
 use crate::support::{E2eContext, wait_until};

@@ -10,10 +10,10 @@ use std::process::{Output, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use defib_clusters::client::credential_cache::CredentialCache;
 use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
 use defib_lab::layout::{API_PORT, TALOS_PORT, VIP};
 use defib_lab::{LabNode, provide_reference_clients};
+use defib_transport::credential_cache::CredentialCache;
 use serde_json::{Value, json};
 
 use crate::support::{DEFIB_BIN, E2eContext, TestConfig, wait_until};

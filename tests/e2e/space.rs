@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::ProbeError;
 use defib_clusters::client::channel::CachedConnection;
-use defib_clusters::client::credential_cache::CredentialCache;
-use defib_clusters::client::tls::PemCredentialLoader;
 use defib_engine::observation::ProbeFailure;
 use defib_lab::LabNode;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::tls::PemCredentialLoader;
 use etcd_client::{Channel, Client, Error};
 use tonic::Status;
 

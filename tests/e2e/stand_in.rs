@@ -7,8 +7,8 @@ use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::credential_cache::CredentialCache;
 use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
+use defib_transport::credential_cache::CredentialCache;
 use serde_json::json;
 
 use crate::reference_clients::await_talos_probes;

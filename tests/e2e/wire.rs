@@ -4,8 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::ProbeError;
-use defib_clusters::client::credential_cache::CredentialCache;
 use defib_clusters::client::talos::{ConfigFileCredential, TalosActionError, TalosClient};
 use defib_clusters::observe::{ClusterObserver, scheduler};
 use defib_engine::event::EngineEvent;
@@ -15,6 +13,8 @@ use defib_engine::observation::{
 use defib_lab::layout::TALOS_PORT;
 use defib_lab::{LabComponent, LabFault, LabNode};
 use defib_system::clock::Clock;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
 use nix::sys::signal::Signal;
 
 use crate::support::{E2eContext, wait_until};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use defib_clusters::observe::disk_errors::DiskErrorCollector;
-use defib_clusters::observe::dmesg::OomKillCollector;
-use defib_clusters::observe::kernel_stalls::StallCollector;
-use defib_clusters::observe::{exit_logs, image_pull, klog};
 use defib_engine::observation::{KernelLog, KubeletLog};
 use defib_engine::time::MonotonicTime;
+use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
+use defib_node_logs::parsers::dmesg::OomKillCollector;
+use defib_node_logs::parsers::kernel_stalls::StallCollector;
+use defib_node_logs::parsers::{exit_logs, image_pull, klog};
 
 use super::world::{parse_duration, wall_clock};
 

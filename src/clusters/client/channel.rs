@@ -25,7 +25,9 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::{AwakeInstant, sleep_until, timeout_at};
+use defib_transport::{CONNECT_TIMEOUT, ProbeError, failure, tls};
 use http_body_util::LengthLimitError;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -41,7 +43,7 @@ use tonic::{Code, Status};
 
 use super::connection_age::ConnectionAge;
 use super::disconnect::{DisconnectNotifier, OnDisconnect};
-use super::{CONNECT_TIMEOUT, ProbeError, failure, handshake_queue, sanitize_detail, tls};
+use super::handshake_queue;
 
 /// When a server does not respond, its address is redialed at most this long before the deadline. Slightly longer than
 /// the connect timeout.

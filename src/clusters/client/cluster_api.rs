@@ -12,16 +12,17 @@ use std::net::IpAddr;
 use std::time::{self, Duration};
 
 use defib_engine::observation::{ClusterApiState, ProbeFailure, UnknownCause};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::{ProbeError, dns};
 use objects::{CapiCluster, CapiMachineList};
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
 use super::credential::ConfigFileCredential;
-use super::credential_cache::CredentialCache;
 use super::kubeconfig::KubeconfigServer;
 use super::kubernetes::{self, ApiServerConnection, ApiServerResponse};
-use super::{ProbeError, dns, sanitize_detail};
 
 /// The versions of `cluster.x-k8s.io` that defib reads. Cluster API serves the first from 1.11 on.
 const API_VERSIONS: [&str; 2] = ["v1beta2", "v1beta1"];

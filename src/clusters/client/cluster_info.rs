@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::ClientAuth;
 use rustls::SignatureScheme;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::sign::CertifiedKey;
 
-use super::ProbeError;
-use super::credential_cache::ClientAuth;
 use super::kubernetes::connect_to_host;
 
 const CLUSTER_INFO_PATH: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";

@@ -4,9 +4,8 @@
 use std::time::{Duration, SystemTime};
 
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::certificate::not_after;
 use rustls::pki_types::UnixTime;
-
-use super::certificate::not_after;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConnectionAge {
@@ -34,8 +33,7 @@ impl ConnectionAge {
 #[cfg(test)]
 pub(super) mod tests {
     use defib_engine::observation::{ProbeFailure, TlsFault};
-
-    use crate::client::ProbeError;
+    use defib_transport::ProbeError;
 
     /// Repeats a request until it fails because the server's certificate has expired.
     pub(crate) async fn await_expiry(request: impl AsyncFn() -> Option<ProbeError>) {

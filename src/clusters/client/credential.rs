@@ -12,11 +12,12 @@ use defib_config::{KubeconfigUser, KubernetesCredential, TalosCredential};
 use defib_formats::yaml::{YamlError, YamlErrors};
 use defib_system::file;
 use defib_system::file::FileStamp;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::{ClientAuth, CredentialCache, CredentialMetadata, CredentialSource};
+use defib_transport::tls::{PemCredentialLoader, TlsCredentialError};
 use rustls::ClientConfig;
 
-use super::credential_cache::{ClientAuth, CredentialCache, CredentialMetadata, CredentialSource};
-use super::tls::{PemCredentialLoader, TlsCredentialError};
-use super::{ProbeError, kubeconfig, talos};
+use super::{kubeconfig, talos};
 
 /// At most this many endpoints are reported.
 const MAX_ENDPOINTS: usize = 32;

@@ -16,12 +16,13 @@ use defib_config::{ClusterConfig, VipAddress, VipConfig};
 use defib_engine::observation::{ProbePath, UnknownCause};
 use defib_engine::settings::VipProvider;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::dns::{DnsCache, dial_first};
 use tokio::task::JoinSet;
 
-use super::credential_cache::CredentialCache;
-use super::dns::{DnsCache, dial_first};
+use super::cluster_info;
 use super::kubernetes::{ApiServerConnection, connect_to_host};
-use super::{ProbeError, cluster_info};
 
 /// At most this many further connections test for a load balancer. Other clients' connections come in between, so the
 /// first one may lead to the same API server.
@@ -150,7 +151,7 @@ impl ControlPlaneEndpoint {
         while let Some(result) = requests.join_next().await {
             let Ok(Ok(published)) = result else { continue };
             if let Some((host, port)) = published {
-                let resolved = timeout_at(deadline, super::dns::resolve_host(&host, port)).await;
+                let resolved = timeout_at(deadline, defib_transport::dns::resolve_host(&host, port)).await;
                 let is_endpoint =
                     |candidate: &SocketAddr| addresses.iter().any(|address| address.ip() == candidate.ip());
                 if let Ok(Ok(candidates)) = resolved

@@ -18,7 +18,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
 use etcd_client::{Channel, Client, Error, GetOptions};
 use http_body_util::Limited;
 use tonic::Status;
@@ -28,9 +31,7 @@ use tower::service_fn;
 use tower::util::{BoxCloneSyncService, ServiceExt};
 
 use super::channel::{CachedConnection, classify_status};
-use super::credential_cache::CredentialCache;
 use super::disconnect::OnDisconnect;
-use super::{ProbeError, sanitize_detail};
 
 /// The key that probes read. It need not exist: the response proves the same without it.
 const PROBE_KEY: &str = "defib/probe";

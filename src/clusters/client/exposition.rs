@@ -9,7 +9,12 @@ use std::sync::Arc;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use defib_formats::promtext::{MetricsScanner, PrometheusSample};
+use defib_formats::sanitize::{MAX_DETAIL_CHARS, sanitize_detail};
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::exchange::{classify_hyper_error, request_once};
+use defib_transport::failure::dial;
 use http_body_util::{BodyExt, Full};
 use hyper::Response;
 use hyper::body::{Bytes, Incoming};
@@ -18,11 +23,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use super::credential_cache::CredentialCache;
-use super::exchange::request_once;
-use super::failure::dial;
-use super::kubernetes::classify_hyper_error;
-use super::{MAX_DETAIL_CHARS, ProbeError, handshake_queue, sanitize_detail};
+use super::handshake_queue;
 
 /// Maximum size of a response body. An idle etcd returns about 150 KiB.
 pub const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
+use defib_transport::failure::dial;
+use defib_transport::tls::{anonymous_client_config, custom_verifier};
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-use super::failure::dial;
-use super::tls::{anonymous_client_config, custom_verifier};
-use super::{ProbeError, handshake_queue};
+use super::handshake_queue;
 
 /// Maximum number of certificates kept from a chain (the leaf and its intermediates).
 const CHAIN_LEN_MAX: usize = 8;

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::awake_time::{AwakeInstant, timeout, timeout_at};
+use defib_transport::{ProbeError, failure};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::Connect;
 use tokio_rustls::client::TlsStream;
-
-use super::{ProbeError, failure};
 
 /// At most this many handshakes run at once.
 const CONCURRENT_HANDSHAKES_MAX: usize = 32;
@@ -54,11 +53,11 @@ pub(crate) async fn run_handshake(
 #[cfg(test)]
 mod tests {
     use defib_engine::observation::UnknownCause;
+    use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
+    use defib_transport::tls::PemCredentialLoader;
 
     use super::*;
     use crate::client::channel::CachedConnection;
-    use crate::client::testing::{LOOPBACK, LoopbackServer, TestCa};
-    use crate::client::tls::PemCredentialLoader;
 
     #[tokio::test]
     async fn missing_permit_is_a_local_error() {

@@ -11,10 +11,10 @@ use base64::engine::general_purpose::STANDARD;
 use defib_formats::kubeconfig::{KubeconfigContext, MAX_BYTES, parse_bool, resolve_context};
 use defib_formats::yaml;
 use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
+use defib_transport::tls::{PemCredentialLoader, PemSource};
 use rustls::pki_types::ServerName;
 
 use super::credential::{ContextCredential, CredentialError};
-use super::tls::{PemCredentialLoader, PemSource};
 
 /// User keys for authentication methods that defib does not support.
 const UNSUPPORTED_AUTH_KEYS: [&str; 5] = ["exec", "auth-provider", "token", "tokenFile", "username"];
@@ -167,10 +167,10 @@ fn pem_source(reader: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -
 #[cfg(test)]
 mod tests {
     use defib_config::KubeconfigUser;
+    use defib_transport::testing::{LOOPBACK, TestCa, write_file};
 
     use super::*;
     use crate::client::credential::ConfigFileCredential;
-    use crate::client::testing::{LOOPBACK, TestCa, write_file};
 
     fn load_errors(directory: &Path, text: &str) -> Vec<String> {
         let kubeconfig = write_file(directory, "admin.conf", text);

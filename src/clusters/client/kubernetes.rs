@@ -22,7 +22,13 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use defib_engine::time::UnixMs;
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::{AwakeInstant, sleep_until, timeout_at};
+use defib_transport::certificate::{not_after, to_unix_ms};
+use defib_transport::credential_cache::{ClientAuth, CredentialCache};
+use defib_transport::exchange::{HEAD_BYTES_MAX, classify_hyper_error};
+use defib_transport::failure::{classify_io_error, dial};
+use defib_transport::{CONNECT_TIMEOUT, ProbeError, dns, tls};
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{Builder, SendRequest};
@@ -34,21 +40,15 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
-use super::certificate::{not_after, to_unix_ms};
 use super::connection_age::ConnectionAge;
-use super::credential_cache::{ClientAuth, CredentialCache};
 use super::disconnect::{DisconnectNotifier, OnDisconnect};
-use super::failure::{classify_io_error, dial};
-use super::{CONNECT_TIMEOUT, ProbeError, dns, handshake_queue, sanitize_detail, tls};
+use super::handshake_queue;
 
 /// The reason reported when the server authenticates the client but no role permits the request.
 pub(crate) const FORBIDDEN_REASON: &str = "status 403";
 
 /// Maximum size of a response body. A verbose `/readyz` returns 2 KiB.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
-
-/// Maximum size of a response head.
-pub(super) const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// An unresponsive server is dialled again at most this long before the deadline. Slightly longer than the connect
 /// timeout, so that the dial finishes first.
@@ -430,29 +430,5 @@ fn classify_body_error(error: &(dyn Error + Send + Sync + 'static)) -> ProbeErro
     match error.downcast_ref::<hyper::Error>() {
         Some(error) => classify_hyper_error(error),
         None => ProbeFailure::Protocol(sanitize_detail(&error.to_string())).into(),
-    }
-}
-
-pub(crate) fn classify_hyper_error(error: &hyper::Error) -> ProbeError {
-    // Check the source chain first, because hyper wraps kernel and rustls errors.
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        if let Some(io) = inner.downcast_ref::<std::io::Error>() {
-            if let Some(reason) = tls::as_rustls_error(io).and_then(tls::client_rejection) {
-                return ProbeError::Unknown(UnknownCause::Unauthorized(reason.to_owned()));
-            }
-            return classify_io_error(io, TimeoutStage::Response).into();
-        }
-        cause = inner.source();
-    }
-    let text = || sanitize_detail(&error.to_string());
-    if error.is_parse_too_large() {
-        ProbeFailure::TooLarge.into()
-    } else if error.is_parse() {
-        ProbeFailure::Malformed(text()).into()
-    } else if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
-        ProbeFailure::Reset.into()
-    } else {
-        ProbeFailure::Protocol(text()).into()
     }
 }

@@ -5,12 +5,13 @@
 use std::net::IpAddr;
 
 use defib_engine::observation::ProbeFailure;
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::kubernetes::ApiServerClient;
-use super::{ProbeError, sanitize_detail};
 
 const NODES_PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
 const TABLE_MEDIA_TYPE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";

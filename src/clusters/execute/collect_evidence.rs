@@ -10,8 +10,8 @@ use defib_engine::event::StepPermit;
 use defib_engine::observation::PodContainer;
 use defib_engine::record::StepOutcome;
 use defib_system::private_files;
+use defib_transport::ProbeError;
 
-use crate::client::ProbeError;
 use crate::client::talos::TalosClient;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

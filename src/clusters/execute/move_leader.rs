@@ -11,9 +11,9 @@ use defib_engine::record::StepOutcome;
 use defib_engine::time::HumanDuration;
 use defib_system::awake_time;
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 
 use super::outcome::StepError;
-use crate::client::ProbeError;
 use crate::client::etcd::EtcdMemberClient;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,8 +7,8 @@ use defib_engine::observation::ProbeFailure;
 use defib_engine::record::StepOutcome;
 use defib_engine::time::HumanDuration;
 use defib_system::awake_time;
+use defib_transport::ProbeError;
 
-use crate::client::ProbeError;
 use crate::client::talos::TalosActionError;
 
 /// Why a step stopped.

@@ -14,8 +14,8 @@ use defib_engine::action::{VmLocation, VmOperation};
 use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
 use defib_engine::record::StepOutcome;
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 
-use crate::client::ProbeError;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::talos::TalosClient;
 

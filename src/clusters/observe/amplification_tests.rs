@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::process::Command;
 
 use defib_config::PemFilePaths;
+use defib_transport::testing::{LOOPBACK, TestCa};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http2;
@@ -16,7 +17,6 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::client::kubernetes::tests::TlsFixture;
-use crate::client::testing::{LOOPBACK, TestCa};
 
 const CHILD_TEST_NAME: &str = "observe::amplification_tests::child_probes_under_memory_limit";
 const MEMORY_KIB: u32 = 512 * 1024;

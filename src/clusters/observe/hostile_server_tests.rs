@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use defib_config::{EtcdMetricsConfig, NodeConfig, NodePorts, TalosCredential as TalosFile};
 use defib_engine::observation::ProbeData;
+use defib_transport::testing::{LOOPBACK, TestCa, write_file};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -15,7 +16,6 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use crate::client::exposition;
-use crate::client::testing::{LOOPBACK, TestCa, write_file};
 
 /// Allowance for the bytes in both socket buffers, in addition to those that were read.
 const BUFFERED_BYTES: u64 = 16 * 1024 * 1024;

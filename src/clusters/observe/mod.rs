@@ -6,15 +6,6 @@
 //! the observations.
 
 pub mod adaptive_timeout;
-pub mod config_apply;
-pub mod disk_errors;
-pub mod dmesg;
-pub mod exit_logs;
-pub mod image_pull;
-pub mod kernel_stalls;
-pub mod klog;
-mod log_time;
-mod pod_errors;
 pub mod poll;
 pub mod scheduler;
 mod startup;

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use defib_config::PemFilePaths;
 use defib_engine::event::EngineEvent;
+use defib_transport::testing::{LOOPBACK, TestCa};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::service::service_fn;
@@ -18,7 +19,6 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::client::kubernetes::tests::TlsFixture;
-use crate::client::testing::{LOOPBACK, TestCa};
 
 /// The latency added to each response.
 const LATENCY: Duration = Duration::from_millis(100);

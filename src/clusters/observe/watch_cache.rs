@@ -20,11 +20,11 @@ use defib_engine::observation::{
     ProbeTarget, SCHEDULER,
 };
 use defib_engine::time::MonotonicTime;
+use defib_node_logs::parsers::{config_apply, disk_errors, dmesg, kernel_stalls};
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::{config_apply, disk_errors, dmesg, kernel_stalls};
 use crate::client::disconnect::DisconnectNotifier;
 use crate::client::talos::TalosClient;
 use crate::client::talos::watch::{WatchEvent, WatchSource};

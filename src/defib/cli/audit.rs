@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use defib_clusters::logs::LogDirectory;
 use defib_config::{Config, NodeConfig};
 use defib_engine::diagnosis;
 use defib_engine::observation::ProbeRequirement;
 use defib_engine::playbook::Playbook;
+use defib_node_logs::LogDirectory;
 use defib_presentation::api::{AdviceJson, CheckReport, HealthLevel, OpenFindingJson, add_log_shipping_advice};
 use defib_presentation::report::{COLUMNS, finding_title, with_invocation, wrap};
 

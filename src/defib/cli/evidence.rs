@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use defib_clusters::execute::{EVIDENCE_DIR, evidence_file_stem};
-use defib_clusters::logs::{LogDirectory, NodeLog};
 use defib_config::Config;
 use defib_engine::time::UnixMs;
 use defib_journal::recording;
+use defib_node_logs::{LogDirectory, NodeLog};
 use defib_presentation::api::{API_VERSION, SIMULATION_NOTICE};
 use defib_presentation::history::JournalHistory;
 use defib_system::{file, wall_clock};

@@ -21,12 +21,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_clusters::client::credential::ConfigFileCredential;
-use defib_clusters::client::credential_cache::CredentialCache;
 use defib_clusters::client::talos as machine;
 use defib_clusters::client::talos::{TalosEndpoint, read_summary};
 use defib_config::{KubeconfigUser, TalosCredential};
 use defib_engine::observation::EtcdMembers;
 use defib_formats::yaml::YamlErrors;
+use defib_transport::credential_cache::CredentialCache;
 use kube_context::SelectedKubeContext;
 use template::{ConfigDraft, KubeApiAccess};
 use tokio::task::JoinSet;

@@ -6,11 +6,11 @@ use std::io::{self, BufWriter, Write};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use defib_clusters::logs::{LogDirectory, LogLine, LogStream, NodeLog};
 use defib_config::{ClusterConfig, Config};
 use defib_engine::time::{HumanDuration, UnixMs};
 use defib_formats::sanitize::escape_invisible;
 use defib_formats::yaml::suggest_or_list;
+use defib_node_logs::{LogDirectory, LogLine, LogStream, NodeLog};
 use defib_presentation::api::API_VERSION;
 use defib_system::clock::Clock;
 use defib_system::wall_clock;

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::credential_cache::CredentialCache;
 use defib_clusters::client::etcd::EtcdMemberClient;
-use defib_clusters::client::tls::PemCredentialLoader;
 use defib_clusters::snapshot;
 use defib_config::{ClusterConfig, Config};
 use defib_system::clock::Clock;
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::tls::PemCredentialLoader;
 
 use super::{CliExit, build_runtime, print_error, print_error_chain, print_line, require_node, select_cluster};
 

@@ -6,11 +6,11 @@ mod rename;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::logs::{ArchivedIncident, IncidentLogArchiver, LogDirectory, LogReceiver, SenderRegistry};
 use defib_clusters::observe::worker_addresses;
 use defib_config::{ClusterConfig, Config};
 use defib_journal::RecordBody;
 use defib_journal::successors::SuccessorsBody;
+use defib_node_logs::{ArchivedIncident, IncidentLogArchiver, LogDirectory, LogReceiver, SenderRegistry};
 use defib_presentation::hub::StatusHub;
 use tokio::sync::watch;
 

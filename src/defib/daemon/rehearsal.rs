@@ -207,6 +207,7 @@ async fn bind_dashboard(
     on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>),
 ) -> Result<WebListener, DaemonError> {
     let recorder = metrics::install_recorder()?;
+    defib_clusters::api_fallback::describe_metrics();
     metrics::mark_simulated();
     let listener = web::bind(address).await.map_err(|source| DaemonError::Listen { address, source })?;
     let address = listener.local_addr().map_err(|source| DaemonError::Listen { address, source })?;

@@ -8,8 +8,6 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use defib_clusters::logs::LogDirectory;
-use defib_clusters::metrics_auth;
 use defib_config::changes::{check_reloadable, list_changes};
 use defib_config::{ClusterConfig, Config, ReceiverConfig, playbook};
 use defib_engine::command::CommandReply;
@@ -20,10 +18,12 @@ use defib_engine::saved::SavedState;
 use defib_engine::time::ClockReading;
 use defib_formats::yaml::YamlErrors;
 use defib_journal::{Journal, RecordBody, body};
+use defib_node_logs::LogDirectory;
 use defib_presentation::hub::{ReloadRequest, StatusHub};
 use defib_presentation::{metrics, notify};
 use defib_system::clock::Clock;
 use defib_system::file;
+use defib_transport::metrics_auth;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::logs::move_log_dirs;

@@ -9,8 +9,8 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use defib_clusters::client::sanitize_detail;
 use defib_config::{CommandInputFormat, ReceiverConfig};
+use defib_formats::sanitize::sanitize_detail;
 use defib_journal::NoticeBody;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};

@@ -7,11 +7,11 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use defib_clusters::client::ProbeError;
-use defib_clusters::client::dns::resolve_host;
-use defib_clusters::client::failure::probe_error_from_io;
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::format_error_chain;
+use defib_transport::ProbeError;
+use defib_transport::dns::resolve_host;
+use defib_transport::failure::probe_error_from_io;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -147,11 +147,11 @@ async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, ProbeError> {
 
 #[cfg(test)]
 mod tests {
+    use defib_transport::testing::LoopbackServer;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
-    use crate::testing::LoopbackServer;
 
     fn settings(https_proxy: &str, no_proxy: &str) -> ProxySettings {
         ProxySettings { https_proxy: https_proxy.to_owned(), no_proxy: no_proxy.to_owned() }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use defib_clusters::client::exchange::request_once;
-use defib_clusters::client::failure::probe_error_from_io;
-use defib_clusters::client::tls::web_client_config;
 use defib_engine::observation::TimeoutStage;
 use defib_engine::time::UnixMs;
 use defib_formats::pem;
 use defib_system::clock::Clock;
+use defib_transport::exchange::request_once;
+use defib_transport::failure::probe_error_from_io;
+use defib_transport::tls::web_client_config;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, DATE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};

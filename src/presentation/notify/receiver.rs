@@ -6,12 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_clusters::client::{ProbeError, sanitize_detail};
 use defib_config::{CREDENTIALS_DIR_VAR, ReceiverConfig, ReceiverKind};
 use defib_engine::time::UnixMs;
+use defib_formats::sanitize::sanitize_detail;
 use defib_journal::NoticeBody;
 use defib_system::secret;
 use defib_system::secret::SecretKind;
+use defib_transport::ProbeError;
 use thiserror::Error;
 
 use super::connect::ProxySettings;

@@ -5,11 +5,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_clusters::metrics_auth::{self, MetricsAuth};
 use defib_config::MetricsListenerConfig;
 use defib_formats::sanitize::format_error_chain;
 use defib_system::listener::bind_with_retry;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
+use defib_transport::metrics_auth;
+use defib_transport::metrics_auth::MetricsAuth;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Request, StatusCode};

@@ -14,10 +14,10 @@ use defib_engine::observation::NodeName;
 use defib_formats::kubeconfig::resolve_context;
 use defib_formats::yaml::{YamlError, YamlErrors, YamlNode, YamlReader};
 use defib_formats::{pem, yaml};
+use defib_transport::certificate::public_key;
 
 use super::emitter::{self, EmittedMap, EmittedValue};
 use super::{FallbackKubeconfigError, MAX_BYTES};
-use crate::client::certificate::public_key;
 
 const SERVER_NAME_KEY: &str = "tls-server-name";
 const PROXY_KEY: &str = "proxy-url";

@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use defib_config::{ApiFallbackConfig, NodeConfig, NodePorts, PemFilePaths};
+use defib_transport::testing::TestCa;
 
 use super::*;
-use crate::client::testing::TestCa;
 
 const ADMIN: &str = r#"
 apiVersion: v1

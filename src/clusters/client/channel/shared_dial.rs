@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
 use tokio::sync::watch;
 
-use crate::client::ProbeError;
 use crate::client::handshake_queue::HandshakeLimitError;
 
 /// A dial lasts at most this long, whatever the deadlines of its callers are.

@@ -2,14 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
+use defib_transport::tls::PemCredentialLoader;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::client::credential_cache::CredentialCache;
 use crate::client::etcd::EtcdMemberClient;
-use crate::client::testing::{LOOPBACK, LoopbackServer, TestCa};
-use crate::client::tls::PemCredentialLoader;
 
 /// A TLS handshake takes about a hundredth of this.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -308,7 +308,7 @@ async fn dropped_connection_reports_no_disconnect() {
 async fn cached_connection_does_not_hide_expired_certificate() {
     let fixture = ChannelFixture::new();
     let not_after = std::time::SystemTime::now() + Duration::from_secs(4);
-    let acceptor = crate::client::testing::tls_acceptor(&fixture.ca.issue_for_names(&["127.0.0.1"], Some(not_after)));
+    let acceptor = defib_transport::testing::tls_acceptor(&fixture.ca.issue_for_names(&["127.0.0.1"], Some(not_after)));
     let server = LoopbackServer::tls(acceptor, async |stream| drop(tokio::spawn(hang(stream)))).await;
     let config = PemCredentialLoader::new(&fixture.ca.write_credential(fixture.dir.path())).client_config().unwrap();
     let connection = CachedConnection::new(server.address);

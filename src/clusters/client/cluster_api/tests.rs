@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use defib_config::KubeconfigUser;
 use defib_engine::observation::MachineReplacement;
+use defib_transport::testing;
+use defib_transport::testing::{LOOPBACK, TestCa, tls_acceptor, write_file};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::client::testing::{self, LOOPBACK, TestCa, tls_acceptor, write_file};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const UNRELATED_IP: [u8; 4] = [198, 51, 100, 1];

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use defib_config::ParsedConfig;
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
+use defib_transport::testing::{LoopbackServer, TestCa, tls_acceptor};
+use defib_transport::tls::PemCredentialLoader;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
-use crate::client::testing::{LoopbackServer, TestCa, tls_acceptor};
-use crate::client::tls::PemCredentialLoader;
 use crate::observe::adaptive_timeout::ProbeDeadlines;
 use crate::observe::poll;
 

@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
 use tonic::{Code, Status};
 
 use super::{EtcdMemberClient, MAX_MEMBERS, PROBE_KEY, to_grpc_status};
-use crate::client::ProbeError;
 
 impl EtcdMemberClient {
     /// Compacts the store: drops every revision but the newest of each key, physically. Defragmentation can then free

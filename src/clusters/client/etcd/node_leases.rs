@@ -9,11 +9,12 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::NodeLeases;
+use defib_formats::sanitize::sanitize_detail;
+use defib_transport::ProbeError;
 use etcd_client::GetOptions;
 
 use super::{EtcdMemberClient, to_grpc_status};
 use crate::client::nodes::NODES_MAX;
-use crate::client::{ProbeError, sanitize_detail};
 
 /// Where Kubernetes keeps the node leases; the node's name follows.
 const PREFIX: &str = "/registry/leases/kube-node-lease/";

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{NewWorkloads, UnknownCause};
+use defib_formats::sanitize::sanitize_detail;
+use defib_transport::ProbeError;
 use etcd_client::GetOptions;
 use tokio::sync::Mutex;
 
 use super::{EtcdMemberClient, registry, to_grpc_status};
-use crate::client::{ProbeError, sanitize_detail};
 
 /// Each kind and its key prefix, in reporting order. Helm stores each revision of a release in a Secret.
 const KINDS: [(&str, &str); 5] = [

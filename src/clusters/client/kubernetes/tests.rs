@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use defib_config::PemFilePaths;
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
+use defib_transport::credential_cache::{CredentialMetadata, CredentialSource};
+use defib_transport::tls::PemCredentialLoader;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -15,9 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::*;
-use crate::client::credential_cache::{CredentialMetadata, CredentialSource};
 use crate::client::endpoint::ControlPlaneEndpoint;
-use crate::client::tls::PemCredentialLoader;
 use crate::observe::adaptive_timeout::ProbeDeadlines;
 use crate::observe::poll;
 

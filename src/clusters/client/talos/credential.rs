@@ -9,9 +9,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use defib_formats::yaml;
 use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
+use defib_transport::tls::PemCredentialLoader;
 
 use crate::client::credential::{ContextCredential, CredentialError};
-use crate::client::tls::PemCredentialLoader;
 
 /// Maximum size of a talosconfig.
 const TALOSCONFIG_BYTES_MAX: u64 = 1024 * 1024;
@@ -190,11 +190,11 @@ fn optional_value<'n>(
 #[cfg(test)]
 mod tests {
     use defib_config::TalosCredential;
+    use defib_transport::credential_cache::{CredentialMetadata, CredentialSource as _};
+    use defib_transport::testing::{LOOPBACK, TestCa, write_file};
 
     use super::*;
     use crate::client::credential::ConfigFileCredential;
-    use crate::client::credential_cache::{CredentialMetadata, CredentialSource as _};
-    use crate::client::testing::{LOOPBACK, TestCa, write_file};
 
     fn valid_talosconfig(ca: &TestCa) -> String {
         let (certificate, key) = ca.issue(LOOPBACK, 2100);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::certificate;
 
 use super::state::{
     HostnameStatus, LocalMember, NodeAddresses, ResourceReadError, SYSTEM_INFO_ID, SystemInformation, decode_response,
@@ -16,7 +17,6 @@ use super::state::{
 };
 use super::transport::TalosTransport;
 use super::{ProbeError, TalosActionError, TalosClient, sanitize_detail};
-use crate::client::certificate;
 
 const HOSTNAME_ID: &str = "hostname";
 
@@ -94,6 +94,9 @@ mod tests {
     use std::convert::Infallible;
     use std::sync::{Arc, Mutex};
 
+    use defib_transport::credential_cache::CredentialCache;
+    use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
+    use defib_transport::tls::PemCredentialLoader;
     use http_body_util::{BodyExt, Full};
     use hyper::body::{Bytes, Incoming};
     use hyper::server::conn::http2;
@@ -104,9 +107,6 @@ mod tests {
 
     use super::super::wire::state::{GetRequest, GetResponse, Resource, Spec};
     use super::*;
-    use crate::client::credential_cache::CredentialCache;
-    use crate::client::testing::{LOOPBACK, LoopbackServer, TestCa};
-    use crate::client::tls::PemCredentialLoader;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
 

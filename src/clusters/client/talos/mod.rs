@@ -34,7 +34,10 @@ use defib_engine::observation::{
     EtcdMember, EtcdMembers, EtcdStatus, PodContainer, ProbeFailure, TalosService, TalosServices, TimeoutStage,
 };
 use defib_engine::time::UnixMs;
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
 use hung_calls::HungCallGuard;
 use state::{ResourceReadError, VolumeStatus};
 use tokio::time::Instant;
@@ -48,8 +51,7 @@ pub use self::credential::{TalosconfigSummary, read_summary};
 pub use self::endpoint::{TALOS_API_PORT, TalosEndpoint};
 use super::channel::{CachedConnection, classify_code};
 pub use super::credential::{ConfigFileCredential, CredentialError};
-use super::credential_cache::CredentialCache;
-use super::{ProbeError, etcd, sanitize_detail};
+use super::etcd;
 
 /// Maximum number of services or containers kept per machine.
 const ITEMS_MAX: usize = 1_024;

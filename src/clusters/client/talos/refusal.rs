@@ -6,9 +6,8 @@
 //! between the two.
 
 use defib_engine::observation::{ProbeFailure, UnknownCause};
+use defib_transport::ProbeError;
 use tonic::Code;
-
-use crate::client::ProbeError;
 
 /// Status codes that reject the request itself.
 const REFUSAL_CODES: [Code; 4] = [Code::InvalidArgument, Code::NotFound, Code::FailedPrecondition, Code::Unimplemented];

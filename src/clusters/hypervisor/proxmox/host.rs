@@ -14,12 +14,12 @@ use defib_engine::observation::{
     DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeFailure, StartedHostTask, UnknownCause, VmPermissions,
 };
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
+use defib_transport::failure::dial;
 
 use super::api::{self, ProxmoxGuestKind, ProxmoxHostStatus, TokenPermissions, VmRef};
 use super::round::ProxmoxRound;
 use super::{DETAIL_TTL, ProxmoxDriver, ProxmoxVmHandle, own_vm, unknown_state_error};
-use crate::client::ProbeError;
-use crate::client::failure::dial;
 
 /// The port of every host's API. The configured endpoints may have another one.
 const API_PORT: u16 = 8006;

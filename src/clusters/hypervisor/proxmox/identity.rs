@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
 use tokio::task::JoinSet;
 
 use super::api::{ProxmoxGuest, ProxmoxGuestKind, ProxmoxVmConfig, VmRef, WATCH_ROLE};
 use super::own_vm::LocalMachineIdentity;
 use super::round::ProxmoxRound;
 use super::{DETAIL_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_state_error};
-use crate::client::ProbeError;
 
 /// Timeout for the UUID query. The response takes milliseconds, and a hung machine must not use up the time of the
 /// other requests.

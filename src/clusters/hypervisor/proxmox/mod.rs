@@ -29,6 +29,7 @@ use std::time::Duration;
 use defib_engine::observation::{HypervisorHost, UnknownCause, VirtualMachine, WorkerVm};
 use defib_engine::record::StepOutcome;
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 use tokio::sync::Mutex as AsyncMutex;
 
 use self::api::ProxmoxClient;
@@ -38,7 +39,6 @@ use self::identity::VmIdentities;
 use self::own_vm::LocalMachineIdentity;
 use self::round::CachedRound;
 use super::{DriverFuture, HypervisorDriver, VmHandle, VmLookup, VmRequest};
-use crate::client::ProbeError;
 
 /// How long the result of a detailed query is cached.
 const DETAIL_TTL: Duration = Duration::from_secs(30);

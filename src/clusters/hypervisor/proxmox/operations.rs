@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use defib_engine::action::{PRIORITY_CPU_UNITS, VmLocation, VmOperation};
 use defib_engine::record::StepOutcome;
 use defib_system::awake_time;
+use defib_transport::ProbeError;
 
 use super::api::{ProxmoxClient, ProxmoxVmStatus, VmCommand, VmCommandError, VmCommandStatus, VmRef};
-use crate::client::ProbeError;
 
 /// QEMU's state name for a running VM.
 const RUNNING: &str = "running";

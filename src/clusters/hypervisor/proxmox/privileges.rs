@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use defib_engine::observation::UnknownCause;
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 
 use super::api::{ACT_ROLE, ProxmoxClient, WATCH_ROLE};
-use crate::client::ProbeError;
 
 /// Proxmox answers a wrong token only after 3 s, and both tokens are checked one after the other.
 const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(10);

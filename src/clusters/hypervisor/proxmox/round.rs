@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
 
 use super::ProxmoxDriver;
 use super::api::{ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources};
-use crate::client::ProbeError;
 
 /// How long a round is cached for scheduled probes: slightly less than the interval between two probes of a kind.
 const ROUND_TTL: Duration = Duration::from_secs(9);

@@ -2,13 +2,13 @@
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 
 use super::api::{self, ProxmoxTask, ProxmoxVmConfig, ProxmoxVmStatus, Upid, VmRef};
 use super::identity::VmIdentities;
 use super::round::ProxmoxRound;
 use super::stop_cause::stopped_by;
 use super::{DETAIL_TTL, ProxmoxVmHandle, unknown_state_error};
-use crate::client::ProbeError;
 
 /// The default CPU weight, by the host's cgroup version.
 const DEFAULT_CPU_UNITS_V1: u64 = 1_024;

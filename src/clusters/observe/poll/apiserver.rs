@@ -13,10 +13,11 @@
 //! that connection shows what failed: the machine, the process, or its response.
 
 use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::{AwakeInstant, sleep, sleep_until};
+use defib_transport::ProbeError;
 
 use crate::client::kubernetes::{ApiServerClient, ApiServerConnection, ApiServerResponse, PresentedCertificate};
-use crate::client::{ProbeError, sanitize_detail};
 use crate::observe::adaptive_timeout::ProbeDeadlines;
 
 const LIVEZ_PATH: &str = "/livez?exclude=etcd";

@@ -4,9 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, ServerCertificate, TlsServer};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::{ProbeError, certificate};
 
-use crate::client::{ProbeError, certificate, handshake, sanitize_detail};
+use crate::client::handshake;
 
 /// etcd's peer port.
 const ETCD_PEER_PORT: u16 = 2380;
@@ -73,8 +75,9 @@ fn summarize_chain(server: TlsServer, chain: &[Vec<u8>]) -> Option<ServerCertifi
 
 #[cfg(test)]
 mod tests {
+    use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
+
     use super::*;
-    use crate::client::testing::{LOOPBACK, LoopbackServer, TestCa};
 
     #[tokio::test]
     async fn reads_certificate_without_ca_or_client_credential() {

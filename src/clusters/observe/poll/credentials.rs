@@ -7,9 +7,9 @@ use std::time::Duration;
 use defib_config::NodePorts;
 use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::certificate::to_unix_ms;
+use defib_transport::credential_cache::{CredentialCache, CredentialStatus};
 
-use crate::client::certificate::to_unix_ms;
-use crate::client::credential_cache::{CredentialCache, CredentialStatus};
 use crate::client::talos::TalosEndpoint;
 
 /// The credentials that are configured for a cluster.
@@ -70,11 +70,11 @@ fn describe_credential(name: &str, inspection: CredentialStatus, vip: Option<IpA
 #[cfg(test)]
 mod tests {
     use defib_engine::time::UnixMs;
+    use defib_transport::credential_cache::CredentialMetadata;
+    use defib_transport::testing::TestCa;
+    use defib_transport::tls::PemCredentialLoader;
 
     use super::*;
-    use crate::client::credential_cache::CredentialMetadata;
-    use crate::client::testing::TestCa;
-    use crate::client::tls::PemCredentialLoader;
 
     #[test]
     fn detects_vip_endpoint_in_any_notation() {

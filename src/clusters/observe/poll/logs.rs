@@ -12,14 +12,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use defib_config::ClusterConfig;
 use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ShippedLogs, UnknownCause};
 use defib_engine::time::UnixMs;
+use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
+use defib_node_logs::parsers::dmesg::OomKillCollector;
+use defib_node_logs::parsers::kernel_stalls::StallCollector;
+use defib_node_logs::parsers::{disk_errors, dmesg, kernel_stalls, reports_cause, to_dmesg_line};
+use defib_node_logs::{LogDirectory, LogLine, LogReader, LogStream, NodeLog};
 use defib_system::awake_time;
 use defib_system::clock::Clock;
 use tokio::sync::Mutex;
-
-use crate::logs::{LogDirectory, LogLine, LogReader, LogStream, NodeLog};
-use crate::observe::disk_errors::{self, DiskErrorCollector};
-use crate::observe::dmesg::{self, OomKillCollector};
-use crate::observe::kernel_stalls::{self, StallCollector};
 
 /// How long kernel lines stay relevant after they arrive.
 const RELEVANCE_WINDOW: Duration = Duration::from_secs(3_600);
@@ -90,7 +90,7 @@ struct KernelLogFollower {
     kills: OomKillCollector,
     disks: DiskErrorCollector,
     stalls: StallCollector,
-    /// For each second in which [relevant](is_relevant_line) lines arrived, their earliest sender timestamp.
+    /// For each second in which relevant lines arrived, their earliest sender timestamp.
     arrivals: BTreeMap<i64, i64>,
     /// Relevant lines are deduplicated separately, so that other lines do not evict them.
     recent_causes: LineDeduplicator,
@@ -160,23 +160,6 @@ impl LineDeduplicator {
         }
         true
     }
-}
-
-/// Formats a kernel line like Talos's `Dmesg`. Returns `None` for a service line.
-fn to_dmesg_line(line: &LogLine) -> Option<String> {
-    // The time is never before 1970 (such timestamps are not stored) or after the line's arrival.
-    let time = UNIX_EPOCH + Duration::from_millis(line.event_time_ms().unsigned_abs());
-    let facility = &line.kernel.as_ref()?.facility;
-    Some(format!("{facility}: {}: [{}]: {}", line.level, humantime::format_rfc3339_millis(time), line.text))
-}
-
-/// Returns whether a finding can be based on this line: it reports an OOM kill, a disk error or a stall.
-pub fn is_relevant_line(line: &LogLine) -> bool {
-    to_dmesg_line(line).is_some_and(|text| reports_cause(&text))
-}
-
-fn reports_cause(text: &str) -> bool {
-    dmesg::is_relevant(text) || disk_errors::is_relevant(text) || kernel_stalls::is_relevant(text)
 }
 
 #[cfg(test)]

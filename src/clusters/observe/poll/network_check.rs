@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
 use defib_system::awake_time::AwakeInstant;
-
-use crate::client::ProbeError;
-use crate::client::failure::dial;
+use defib_transport::ProbeError;
+use defib_transport::failure::dial;
 
 /// Connects to `address`. A refused connection counts as success, because a host sent the refusal.
 pub async fn poll(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownCause};
 use defib_system::awake_time::AwakeInstant;
-
-use crate::client::failure::dial;
+use defib_transport::failure::dial;
 
 /// Connects to `address`.
 pub async fn poll(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {

@@ -12,14 +12,14 @@ use defib_engine::observation::{
     UnknownCause, is_sole_apiserver_running,
 };
 use defib_engine::time::UnixMs;
+use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
+use defib_node_logs::parsers::dmesg::OomKillCollector;
+use defib_node_logs::parsers::kernel_stalls::StallCollector;
+use defib_node_logs::parsers::{config_apply, exit_logs, image_pull, klog};
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
 
-use crate::client::ProbeError;
 use crate::client::talos::TalosClient;
-use crate::observe::disk_errors::DiskErrorCollector;
-use crate::observe::dmesg::OomKillCollector;
-use crate::observe::kernel_stalls::StallCollector;
-use crate::observe::{config_apply, exit_logs, image_pull, klog};
 
 /// Lines to read from the kubelet log. A failing kubelet writes a few lines per second, and repeats its back-off at
 /// least every 90 s.

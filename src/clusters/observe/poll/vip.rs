@@ -6,8 +6,8 @@
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
 use defib_system::awake_time::{AwakeInstant, sleep};
+use defib_transport::ProbeError;
 
-use crate::client::ProbeError;
 use crate::client::endpoint::ControlPlaneEndpoint;
 use crate::client::kubernetes::{ApiServerConnection, ApiServerResponse};
 use crate::observe::adaptive_timeout::ProbeDeadlines;

@@ -17,11 +17,11 @@ use defib_engine::observation::{
     Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause, WorkerMachine, WorkerVm,
 };
 use defib_system::awake_time;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
 
 use self::registry::{WorkerEntry, WorkerRegistry};
 use self::talos_query::CallBudget;
-use crate::client::ProbeError;
-use crate::client::credential_cache::CredentialCache;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::talos::TalosClient;

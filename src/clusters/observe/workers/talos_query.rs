@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::WorkerMachine;
+use defib_node_logs::parsers::dmesg::OomKillCollector;
 use defib_system::awake_time;
 
 use crate::client::talos::TalosClient;
-use crate::observe::dmesg::OomKillCollector;
 
 /// All workers together get this many calls within [`WINDOW`].
 const MAX_CALLS_PER_WINDOW: usize = 10;

@@ -11,8 +11,8 @@ use std::time::SystemTime;
 use clap::Args;
 use defib_clusters::ca::{CaError, CertificateAuthority, IssuedCertificate};
 use defib_clusters::client::credential::CredentialError;
-use defib_clusters::client::tls::PemSource;
 use defib_system::private_files;
+use defib_transport::tls::PemSource;
 
 use super::super::{CliExit, format_error_chain, print_error, print_line};
 

@@ -4,11 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use defib_clusters::client::credential::ConfigFileCredential;
-use defib_clusters::client::credential_cache::CredentialCache;
 use defib_clusters::client::talos as machine;
 use defib_clusters::client::talos::TalosEndpoint;
 use defib_clusters::client::talos::state::NodeAddresses;
 use defib_config::TalosCredential;
+use defib_transport::credential_cache::CredentialCache;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 

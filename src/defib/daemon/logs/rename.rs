@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use defib_clusters::logs::LogDirectory;
 use defib_journal::successors::SuccessorsBody;
+use defib_node_logs::LogDirectory;
 
 /// Moves the directories. A failure is logged and deletes nothing.
 pub(in crate::daemon) fn move_log_dirs(log_dir: &LogDirectory, successors: &SuccessorsBody) {

@@ -5,11 +5,11 @@ use std::time::Instant;
 use defib_engine::action::ActionClass;
 use defib_engine::maintenance::MaintenanceWindow;
 use defib_journal::NoticeEvent;
+use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa, tls_acceptor, write_file};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::testing::{LOOPBACK, LoopbackServer, TestCa, tls_acceptor, write_file};
 
 const TOPIC: &str = "topic-that-is-secret";
 const TOKEN: &str = "tk_also-secret";

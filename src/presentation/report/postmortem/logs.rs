@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use defib_clusters::logs::{LogDirectory, LogLine, NodeLog};
-use defib_clusters::observe::poll::logs::is_relevant_line;
+use defib_node_logs::parsers::is_relevant_line;
+use defib_node_logs::{LogDirectory, LogLine, NodeLog};
 
 use super::wording::format_timestamp;
 use crate::api::{IncidentReport, ReportStatement};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 
-use defib_clusters::logs::{LogDirectory, LogLine, NodeLog};
+use defib_node_logs::{LogDirectory, LogLine, NodeLog};
 use maud::html;
 
 use super::super::guard::url_encode;

@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
+use defib_transport::tls::PemCredentialLoader;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
@@ -11,9 +14,6 @@ use hyper_util::rt::TokioIo;
 use prost::Message;
 
 use super::*;
-use crate::client::credential_cache::CredentialCache;
-use crate::client::testing::{LOOPBACK, LoopbackServer, TestCa};
-use crate::client::tls::PemCredentialLoader;
 
 // etcd's `rpc.proto` and `kv.proto`.
 

@@ -10,15 +10,16 @@
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::ClientAuth;
 use hyper::Method;
 use tokio::time::Instant;
 
 use super::response::{ProxmoxResponse, send_request};
 use super::wire::{ProxmoxTask, ProxmoxTaskList, ProxmoxVmConfig, Upid};
 use super::{FailoverError, ProxmoxClient, VmRef, endpoint_deadline, percent_encode, tasks_path};
-use crate::client::credential_cache::ClientAuth;
-use crate::client::{ProbeError, sanitize_detail};
 
 /// How often defib checks a running task.
 const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);

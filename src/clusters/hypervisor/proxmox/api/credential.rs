@@ -6,15 +6,14 @@ use std::sync::Arc;
 use defib_config::{ProxmoxTokenConfig, ProxmoxTrust, is_uuid};
 use defib_system::secret;
 use defib_system::secret::{SecretError, SecretKind};
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
+use defib_transport::tls::{
+    PemSource, TlsCredentialError, anonymous_client_config, custom_verifier, load_verifier, unpinned_certificate_error,
+};
 use hyper::header::HeaderValue;
 use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
-
-use crate::client::ProbeError;
-use crate::client::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
-use crate::client::tls::{
-    PemSource, TlsCredentialError, anonymous_client_config, custom_verifier, load_verifier, unpinned_certificate_error,
-};
 
 /// Why a token is unusable. Omits the file's path, because someone may have put the secret there by mistake.
 #[derive(Debug, thiserror::Error)]
@@ -94,9 +93,9 @@ fn format_fingerprint(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use defib_formats::sanitize::format_error_chain;
+    use defib_transport::testing::write_file;
 
     use super::*;
-    use crate::client::testing::write_file;
 
     #[test]
     fn secret_file_must_hold_only_the_token_value() {

@@ -7,6 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::ClientAuth;
+use defib_transport::dns::{dial_first, resolve_host};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
@@ -17,9 +20,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::response::{ProxmoxResponse, send_request};
-use crate::client::credential_cache::ClientAuth;
-use crate::client::dns::{dial_first, resolve_host};
-use crate::client::{ProbeError, handshake_queue};
+use crate::client::handshake_queue;
 
 /// Timeout for resolving a name. After that, the name counts as not found.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);

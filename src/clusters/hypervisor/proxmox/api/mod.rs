@@ -23,6 +23,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use credential::ProxmoxCredential;
 use defib_engine::observation::{ProbeFailure, UnknownCause};
 use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::{ClientAuth, CredentialCache};
 use endpoint::ProxmoxApiEndpoint;
 use response::ProxmoxResponse;
 use serde::de::DeserializeOwned;
@@ -34,8 +36,6 @@ pub use self::wire::{
     ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxRole, ProxmoxTask, ProxmoxVersion, ProxmoxVmConfig,
     ProxmoxVmStatus, Upid, WATCH_ROLE,
 };
-use crate::client::ProbeError;
-use crate::client::credential_cache::{ClientAuth, CredentialCache};
 
 /// At most this many ZFS pools of a host are checked.
 const POOLS_MAX: usize = 4;

@@ -6,7 +6,10 @@
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
+use defib_transport::exchange::{classify_hyper_error, request_once};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::ext::ReasonPhrase;
@@ -15,10 +18,6 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
-
-use crate::client::exchange::request_once;
-use crate::client::kubernetes::classify_hyper_error;
-use crate::client::{ProbeError, sanitize_detail};
 
 /// Maximum size of a response. 10,000 guests take half of it.
 const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;

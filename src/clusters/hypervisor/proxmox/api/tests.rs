@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use defib_config::{ProxmoxTokenConfig, ProxmoxTrust};
 use defib_engine::observation::TimeoutStage;
+use defib_transport::testing::{LOOPBACK, TestCa, tls_acceptor, write_file};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,7 +19,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::*;
-use crate::client::testing::{LOOPBACK, TestCa, tls_acceptor, write_file};
 
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 const LONG_TIMEOUT: Duration = Duration::from_secs(30);

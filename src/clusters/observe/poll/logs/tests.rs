@@ -2,8 +2,9 @@
 
 use std::io::Write;
 
+use defib_node_logs::KernelLogFields;
+
 use super::*;
-use crate::logs::KernelLogFields;
 
 const SHUTDOWN: &str = "XFS (sda6): Filesystem has been shut down due to log error (0x2).";
 const MINUTE_MS: i64 = 60_000;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use defib_clusters::client::tls::PemSource;
 use defib_formats::yaml;
 use defib_formats::yaml::{YamlError, YamlErrors, YamlNode, YamlReader, YamlValue};
+use defib_transport::tls::PemSource;
 
 /// A machine configuration may embed manifests, so the limit is generous.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;

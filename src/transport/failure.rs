@@ -8,10 +8,11 @@ use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
 use tokio::net::TcpStream;
 
-use super::{CONNECT_TIMEOUT, ProbeError, sanitize_detail, tls};
+use crate::{CONNECT_TIMEOUT, ProbeError, tls};
 
 /// Classifies an I/O error in `stage` as a failure of the server.
 pub fn classify_io_error(error: &Error, stage: TimeoutStage) -> ProbeFailure {
@@ -53,7 +54,7 @@ pub fn probe_error_from_io(error: &Error, stage: TimeoutStage) -> ProbeError {
 ///
 /// # Errors
 /// A failure in [`TimeoutStage::Connect`], or a local error.
-pub(crate) async fn dial(address: SocketAddr, deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
+pub async fn dial(address: SocketAddr, deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
     let until = deadline.min(AwakeInstant::now() + CONNECT_TIMEOUT);
     match timeout_at(until, TcpStream::connect(address)).await {
         Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),

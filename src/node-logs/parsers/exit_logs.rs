@@ -6,11 +6,11 @@
 //! unresponsive, or its certificate is rejected. A killed server logs no error, so the exit code takes precedence.
 
 use defib_engine::observation::{ContainerExit, ExitCause};
+use defib_formats::sanitize::sanitize_detail;
 use serde_json::Value;
 
 use super::log_time::{age_at, parse_rfc3339_ms};
 use super::pod_errors::unquote;
-use crate::client::sanitize_detail;
 
 /// Longer lines are ignored. The runtime splits lines at 16 KiB.
 const MAX_LINE_BYTES: usize = 20 * 1024;

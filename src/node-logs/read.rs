@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-use super::{LogLine, LogStream, NodeLog, ignore_not_found, modified_ms};
+use crate::{LogLine, LogStream, NodeLog, ignore_not_found, modified_ms};
 
 /// Maximum size of one read. Many times the size of the longest line.
 const MAX_READ_BYTES: u64 = 128 * 1_024;

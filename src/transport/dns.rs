@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::ProbeError;
-use super::failure::dial;
+use crate::ProbeError;
+use crate::failure::dial;
 
 /// At most this many addresses of a name are tried.
 const ADDRESSES_MAX: usize = 9;
@@ -64,7 +64,7 @@ pub async fn dial_first(addresses: &[SocketAddr], deadline: AwakeInstant) -> Res
 
 /// Caches the addresses of a host name that is dialled every second. At most one lookup runs at a time.
 #[derive(Debug, Default)]
-pub(super) struct DnsCache(Mutex<DnsCacheState>);
+pub struct DnsCache(Mutex<DnsCacheState>);
 
 type LookupResult = Result<Vec<SocketAddr>, ProbeError>;
 
@@ -78,7 +78,7 @@ struct DnsCacheState {
 impl DnsCache {
     /// Resolves `name`, with port 0. A failed lookup is a local error, because the cluster's clients may use a
     /// different resolver.
-    pub(super) async fn resolve(&self, name: &str, deadline: AwakeInstant) -> LookupResult {
+    pub async fn resolve(&self, name: &str, deadline: AwakeInstant) -> LookupResult {
         let resolve_error = |reason: &dyn Display| {
             ProbeError::Unknown(UnknownCause::LocalError(format!("{name} cannot be resolved: {reason}")))
         };

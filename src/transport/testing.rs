@@ -18,13 +18,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// A CA generated for one test.
-pub(crate) struct TestCa {
+pub struct TestCa {
     issuer: Issuer<'static, KeyPair>,
-    pub(crate) pem: String,
+    pub pem: String,
 }
 
 impl TestCa {
-    pub(crate) fn new() -> TestCa {
+    pub fn new() -> TestCa {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
@@ -33,12 +33,12 @@ impl TestCa {
     }
 
     /// Issues a PEM certificate and key for `address`, valid until the end of `until_year`.
-    pub(crate) fn issue(&self, address: IpAddr, until_year: i32) -> (String, String) {
+    pub fn issue(&self, address: IpAddr, until_year: i32) -> (String, String) {
         self.issue_with_algorithm(address, until_year, &rcgen::PKCS_ECDSA_P256_SHA256)
     }
 
     /// Like `issue`, with the given key algorithm.
-    pub(crate) fn issue_with_algorithm(
+    pub fn issue_with_algorithm(
         &self,
         address: IpAddr,
         until_year: i32,
@@ -53,7 +53,7 @@ impl TestCa {
     }
 
     /// Issues a PEM certificate and key for these host names and addresses.
-    pub(crate) fn issue_for_names(&self, names: &[&str], not_after: Option<std::time::SystemTime>) -> (String, String) {
+    pub fn issue_for_names(&self, names: &[&str], not_after: Option<std::time::SystemTime>) -> (String, String) {
         let mut params = CertificateParams::new(Vec::from_iter(names.iter().map(ToString::to_string))).unwrap();
         params.not_after = not_after.map_or(params.not_after, Into::into);
         let key = KeyPair::generate().unwrap();
@@ -61,7 +61,7 @@ impl TestCa {
     }
 
     /// Writes a client credential to files in `directory`.
-    pub(crate) fn write_credential(&self, directory: &Path) -> PemFilePaths {
+    pub fn write_credential(&self, directory: &Path) -> PemFilePaths {
         let (certificate, key) = self.issue(LOOPBACK, 2100);
         PemFilePaths {
             ca: write_file(directory, "ca.crt", &self.pem),
@@ -71,7 +71,7 @@ impl TestCa {
     }
 
     /// Returns a TLS acceptor with a certificate for `address` that accepts only clients of this CA.
-    pub(crate) fn mtls_acceptor(&self, address: IpAddr, until_year: i32) -> TlsAcceptor {
+    pub fn mtls_acceptor(&self, address: IpAddr, until_year: i32) -> TlsAcceptor {
         let (certificate, key) = self.issue(address, until_year);
         let mut client_roots = RootCertStore::empty();
         client_roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
@@ -94,7 +94,7 @@ impl TestCa {
 
 /// Returns a TLS acceptor that presents this certificate and requests no client certificate. The key need not match the
 /// certificate.
-pub(crate) fn tls_acceptor((certificate, key): &(String, String)) -> TlsAcceptor {
+pub fn tls_acceptor((certificate, key): &(String, String)) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
@@ -104,24 +104,24 @@ pub(crate) fn tls_acceptor((certificate, key): &(String, String)) -> TlsAcceptor
 }
 
 /// The address of the tests' servers.
-pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Writes a file and returns its path.
-pub(crate) fn write_file(directory: &Path, name: &str, text: &str) -> PathBuf {
+pub fn write_file(directory: &Path, name: &str, text: &str) -> PathBuf {
     let file = directory.join(name);
     defib_system::private_files::write_atomic(&file, text).unwrap();
     file
 }
 
 /// A test server that stops when dropped.
-pub(crate) struct LoopbackServer {
-    pub(crate) address: SocketAddr,
+pub struct LoopbackServer {
+    pub address: SocketAddr,
     task: JoinHandle<()>,
 }
 
 impl LoopbackServer {
     /// Passes every connection to `serve`, one after the other.
-    pub(crate) async fn tcp<F: Future<Output = ()> + Send>(
+    pub async fn tcp<F: Future<Output = ()> + Send>(
         serve: impl Fn(TcpStream) -> F + Send + Sync + 'static,
     ) -> LoopbackServer {
         let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
@@ -135,7 +135,7 @@ impl LoopbackServer {
     }
 
     /// Like `tcp`, behind TLS. Drops connections whose handshake fails.
-    pub(crate) async fn tls<F: Future<Output = ()> + Send>(
+    pub async fn tls<F: Future<Output = ()> + Send>(
         acceptor: TlsAcceptor,
         serve: impl Fn(TlsStream<TcpStream>) -> F + Send + Sync + 'static,
     ) -> LoopbackServer {

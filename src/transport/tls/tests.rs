@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::*;
-use crate::client::testing::{LOOPBACK, TestCa, write_file};
+use crate::testing::{LOOPBACK, TestCa, write_file};
 
 fn load_error_message(credential: &PemFilePaths) -> String {
     let error = PemCredentialLoader::new(credential).client_config().unwrap_err();
-    match super::super::ProbeError::local(&error) {
-        super::super::ProbeError::Unknown(cause) => cause.to_string(),
-        super::super::ProbeError::Failed(failure) => panic!("{failure}"),
+    match crate::ProbeError::local(&error) {
+        crate::ProbeError::Unknown(cause) => cause.to_string(),
+        crate::ProbeError::Failed(failure) => panic!("{failure}"),
     }
 }
 

@@ -10,10 +10,10 @@ use defib_system::subsystem_health;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 
-use super::line::MAX_TEXT_BYTES;
-use super::receive::{MAX_LINE_BYTES, NODE_LIMITS, UNKNOWN_SENDER_LIMITS};
-use super::store::LogStore;
-use super::*;
+use crate::line::MAX_TEXT_BYTES;
+use crate::receive::{MAX_LINE_BYTES, NODE_LIMITS, UNKNOWN_SENDER_LIMITS};
+use crate::store::LogStore;
+use crate::*;
 
 /// Lines that real Talos 1.13 nodes sent.
 const KERNEL_LINE: &str = r#"{"clock":2552548229,"facility":"kern","msg":"p200: entered promiscuous mode\n","priority":"info","seq":764,"talos-level":"info","talos-time":"2026-12-22T09:45:38.777086681Z"}"#;

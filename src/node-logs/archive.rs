@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
 
-use super::store::append_to_file;
-use super::{
+use crate::store::append_to_file;
+use crate::{
     LogDirectory, LogLine, LogReader, LogStream, NodeLog, disk_usage, encode_file_name, ignore_not_found, list_dir,
     modified_ms, second_level_dirs,
 };
@@ -183,7 +183,7 @@ fn is_evidence(line: &io::Result<LogLine>) -> bool {
 fn measure_archive(archive_dir: &Path) -> io::Result<(i64, u64)> {
     let mut last_ms = 0;
     let mut bytes = 0;
-    for (_, node) in super::list_logs(archive_dir)? {
+    for (_, node) in crate::list_logs(archive_dir)? {
         for file in list_dir(node.as_ref())?.iter().filter_map(|file| file.metadata().ok()) {
             last_ms = last_ms.max(modified_ms(&file));
             bytes += disk_usage(file.len());

@@ -10,8 +10,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::archive::ARCHIVE_QUOTA_DIVISOR;
-use super::{LogDirectory, LogLine, LogStream, NodeLog, disk_usage, ignore_not_found, modified_ms, second_level_dirs};
+use crate::archive::ARCHIVE_QUOTA_DIVISOR;
+use crate::{LogDirectory, LogLine, LogStream, NodeLog, disk_usage, ignore_not_found, modified_ms, second_level_dirs};
 
 /// Unknown senders get the disk limit divided by this number.
 const UNKNOWN_QUOTA_DIVISOR: u64 = 16;

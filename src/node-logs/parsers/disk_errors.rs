@@ -9,9 +9,9 @@
 use std::time::Duration;
 
 use defib_engine::observation::DiskError;
+use defib_formats::sanitize::sanitize_detail;
 
 use super::log_time::{age_at, parse_kernel_line};
-use crate::client::sanitize_detail;
 
 /// At most this many devices are reported.
 const MAX_DEVICES: usize = 16;

@@ -6,9 +6,8 @@
 //! or an unmounted volume: restarting the kubelet has fixed those (kubernetes 109596).
 
 use defib_engine::observation::{APISERVER, PodStartProblem};
+use defib_formats::sanitize::sanitize_detail;
 use serde_json::Value;
-
-use crate::client::sanitize_detail;
 
 /// What one log line reports about the API server's pod.
 #[derive(Debug, PartialEq, Eq)]

@@ -4,6 +4,10 @@
 //! The connection is driven alongside the request and always ends with it. The size of the response head is limited.
 //! The caller must enforce the deadline and the body limit.
 
+use std::error::Error as _;
+
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_formats::sanitize::sanitize_detail;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::Builder;
@@ -11,8 +15,8 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::ProbeError;
-use super::kubernetes::{HEAD_BYTES_MAX, classify_hyper_error};
+use crate::failure::classify_io_error;
+use crate::{ProbeError, tls};
 
 /// Sends `request`, and returns the result of `read_response` on the response.
 ///
@@ -39,5 +43,32 @@ where
         response = &mut response => response,
         // The connection ended first: the response has already arrived, or never will.
         _ = &mut connection => response.await,
+    }
+}
+
+/// Maximum size of a response head.
+pub const HEAD_BYTES_MAX: usize = 16 * 1024;
+
+pub fn classify_hyper_error(error: &hyper::Error) -> ProbeError {
+    // Check the source chain first, because hyper wraps kernel and rustls errors.
+    let mut cause = error.source();
+    while let Some(inner) = cause {
+        if let Some(io) = inner.downcast_ref::<std::io::Error>() {
+            if let Some(reason) = tls::as_rustls_error(io).and_then(tls::client_rejection) {
+                return ProbeError::Unknown(UnknownCause::Unauthorized(reason.to_owned()));
+            }
+            return classify_io_error(io, TimeoutStage::Response).into();
+        }
+        cause = inner.source();
+    }
+    let text = || sanitize_detail(&error.to_string());
+    if error.is_parse_too_large() {
+        ProbeFailure::TooLarge.into()
+    } else if error.is_parse() {
+        ProbeFailure::Malformed(text()).into()
+    } else if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
+        ProbeFailure::Reset.into()
+    } else {
+        ProbeFailure::Protocol(text()).into()
     }
 }

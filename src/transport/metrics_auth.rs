@@ -14,8 +14,8 @@ use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
 use thiserror::Error;
 
-use crate::client::certificate::validity;
-use crate::client::tls::{PemSource, TlsCredentialError, load_certified_key};
+use crate::certificate::validity;
+use crate::tls::{PemSource, TlsCredentialError, load_certified_key};
 
 /// How often the files are checked without a connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

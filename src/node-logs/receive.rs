@@ -23,9 +23,9 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-use super::senders::SenderNode;
-use super::store::LogStore;
-use super::{LogDirectory, LogLine, SenderRegistry, ignore_not_found};
+use crate::senders::SenderNode;
+use crate::store::LogStore;
+use crate::{LogDirectory, LogLine, SenderRegistry, ignore_not_found};
 
 /// Longer lines are dropped. Talos applies the same limit when it reads from a service.
 pub(super) const MAX_LINE_BYTES: usize = 64 * 1_024;

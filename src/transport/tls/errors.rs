@@ -8,10 +8,11 @@ use std::time::{Duration, SystemTime};
 
 use defib_engine::observation::{ProbeFailure, TlsFault};
 use defib_engine::time::UnixMs;
+use defib_formats::sanitize::sanitize_detail;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompatible};
 
-use crate::client::{certificate, sanitize_detail};
+use crate::certificate;
 
 /// Classifies a rustls error as a failure of the server.
 pub fn classify_tls_error(error: &Error) -> ProbeFailure {

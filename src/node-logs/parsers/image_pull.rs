@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use defib_engine::observation::{APISERVER, KubeletLog, PodStartFailure, PodStartProblem};
+use defib_formats::sanitize::sanitize_detail;
 use serde_json::Value;
 
 use super::log_time::{age_at, parse_rfc3339_ms};
-use crate::client::sanitize_detail;
 
 /// Longer lines are ignored.
 const MAX_LINE_BYTES: usize = 16 * 1024;

@@ -10,9 +10,7 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::client::certificate::{
-    INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, public_key, read_element, read_tagged,
-};
+use crate::certificate::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, public_key, read_element, read_tagged};
 
 /// At most this many keys of one file are tried.
 const KEYS_MAX: usize = 16;

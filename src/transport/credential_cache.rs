@@ -18,7 +18,7 @@ use hyper::header::HeaderValue;
 use rustls::ClientConfig;
 use tokio::sync::watch;
 
-use super::ProbeError;
+use crate::ProbeError;
 
 /// How long a credential is cached, and so the longest delay before a rotated certificate is used.
 pub const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ impl From<Arc<ClientConfig>> for ClientAuth {
 
 impl ClientAuth {
     /// Returns whether the credential is unchanged since `other` was read.
-    pub(super) fn is_same_as(&self, other: &ClientAuth) -> bool {
+    pub fn is_same_as(&self, other: &ClientAuth) -> bool {
         Arc::ptr_eq(&self.tls, &other.tls) && self.authorization == other.authorization
     }
 }

@@ -16,6 +16,7 @@
 
 mod archive;
 mod line;
+pub mod parsers;
 mod read;
 mod receive;
 mod senders;

@@ -21,16 +21,17 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 
-use super::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
-use super::{ProbeError, certificate};
+use crate::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
+use crate::{ProbeError, certificate};
 
-pub(crate) mod custom_verifier;
+pub mod custom_verifier;
 mod errors;
 mod key_pair;
 mod pem_source;
 
-pub use errors::{as_rustls_error, classify_tls_error, client_rejection};
-pub(crate) use errors::{client_rejection_from_message, unpinned_certificate_error};
+pub use errors::{
+    as_rustls_error, classify_tls_error, client_rejection, client_rejection_from_message, unpinned_certificate_error,
+};
 pub use pem_source::PemSource;
 
 /// Maximum size of a PEM file.
@@ -148,7 +149,7 @@ pub fn load_certified_key(certificate: PemSource, key: PemSource) -> Result<Cert
 ///
 /// # Errors
 /// [`TlsCredentialError`] if the CAs cannot be read.
-pub(crate) fn load_verifier(
+pub fn load_verifier(
     ca_source: &PemSource,
 ) -> Result<(Arc<dyn ServerCertVerifier>, Option<SystemTime>), TlsCredentialError> {
     let bad_certificate = || TlsCredentialError::BadCertificate(ca_source.path().clone());
@@ -196,9 +197,7 @@ fn check_validity_period(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(),
 ///
 /// # Errors
 /// [`TlsCredentialError::Provider`].
-pub(crate) fn anonymous_client_config(
-    verifier: Arc<dyn ServerCertVerifier>,
-) -> Result<Arc<ClientConfig>, TlsCredentialError> {
+pub fn anonymous_client_config(verifier: Arc<dyn ServerCertVerifier>) -> Result<Arc<ClientConfig>, TlsCredentialError> {
     let mut config = config_builder(verifier)?.with_no_client_auth();
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))

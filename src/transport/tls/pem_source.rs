@@ -9,7 +9,7 @@ use defib_system::file::FileStamp;
 use rustls::pki_types::CertificateDer;
 
 use super::{PEM_BYTES_MAX, TlsCredentialError};
-use crate::client::certificate;
+use crate::certificate;
 
 /// The source of one PEM text.
 #[derive(Clone)]

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{KernelStall, StallKind};
+use defib_formats::sanitize::sanitize_detail;
 
 use super::log_time::{age_at, parse_kernel_line, parse_rfc3339_ms};
-use crate::client::sanitize_detail;
 
 /// The substrings that identify each kind of stall. A TSC that is unsynchronized between CPUs at boot is excluded,
 /// because the kernel then uses another clock source from the start.

@@ -10,18 +10,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use defib_engine::time::UnixMs;
 
 const BOOLEAN: u8 = 0x01;
-pub(crate) const INTEGER: u8 = 0x02;
-pub(crate) const OCTET_STRING: u8 = 0x04;
+pub const INTEGER: u8 = 0x02;
+pub const OCTET_STRING: u8 = 0x04;
 const EXTENSIONS: u8 = 0xa3;
-pub(crate) const UTC_TIME: u8 = 0x17;
-pub(crate) const GENERALIZED_TIME: u8 = 0x18;
-pub(crate) const SEQUENCE: u8 = 0x30;
-pub(crate) const SET: u8 = 0x31;
-pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
+pub const UTC_TIME: u8 = 0x17;
+pub const GENERALIZED_TIME: u8 = 0x18;
+pub const SEQUENCE: u8 = 0x30;
+pub const SET: u8 = 0x31;
+pub const OBJECT_IDENTIFIER: u8 = 0x06;
 /// 2.5.4.10, organizationName.
-pub(crate) const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
+pub const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
 /// 2.5.4.3, commonName.
-pub(crate) const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+pub const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 /// The string types in a name: UTF8String, PrintableString, TeletexString, IA5String.
 const STRING_TAGS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
 /// At most this many values of one attribute are kept.
@@ -152,7 +152,7 @@ fn attribute_value(pair: &[u8], oid: &[u8]) -> Option<String> {
     let (attribute, value) = read_tagged(pair, OBJECT_IDENTIFIER)?;
     let (tag, text, _) = read_element(value)?;
     let text = std::str::from_utf8(text).ok()?;
-    (attribute == oid && STRING_TAGS.contains(&tag)).then(|| super::sanitize_detail(text))
+    (attribute == oid && STRING_TAGS.contains(&tag)).then(|| defib_formats::sanitize::sanitize_detail(text))
 }
 
 /// The part of a certificate after its issuer: its validity, its subject, …
@@ -175,7 +175,7 @@ fn skip_to_issuer(certificate: &[u8]) -> Option<&[u8]> {
 }
 
 /// The first element: its tag, its content, and what follows it.
-pub(super) fn read_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+pub fn read_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = bytes.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = match first {
@@ -191,7 +191,7 @@ pub(super) fn read_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 }
 
 /// The content of the first element, if it has this tag, and what follows it.
-pub(super) fn read_tagged(bytes: &[u8], expected_tag: u8) -> Option<(&[u8], &[u8])> {
+pub fn read_tagged(bytes: &[u8], expected_tag: u8) -> Option<(&[u8], &[u8])> {
     let (tag, content, rest) = read_element(bytes)?;
     (tag == expected_tag).then_some((content, rest))
 }

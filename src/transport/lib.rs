@@ -1,0 +1,60 @@
+//! Network code that probes, notifications and listeners share: DNS, TCP, TLS, HTTP/1.1, and typed failures.
+
+pub mod certificate;
+pub mod credential_cache;
+pub mod dns;
+pub mod exchange;
+pub mod failure;
+pub mod metrics_auth;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), expect(clippy::unwrap_used, reason = "a test helper fails by panicking"))]
+pub mod testing;
+pub mod tls;
+
+use std::time::Duration;
+
+use defib_engine::observation::{ProbeFailure, ProbeOutcome, UnknownCause};
+
+/// The timeout of a TCP connection attempt, even if the overall deadline is longer. A machine that is up answers a SYN
+/// much sooner, and a lost SYN is retransmitted after 1 s.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Why a request got no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeError {
+    /// The server failed.
+    #[error("{0}")]
+    Failed(ProbeFailure),
+    /// The state of the server is unknown.
+    #[error("{0}")]
+    Unknown(UnknownCause),
+}
+
+impl ProbeError {
+    /// Creates an error for a local failure before the request was sent. The text includes the causes, because the
+    /// error itself is not shown again.
+    pub fn local(error: impl std::error::Error) -> ProbeError {
+        let mut message = error.to_string();
+        let mut source = error.source();
+        while let Some(error) = source {
+            message = format!("{message}: {error}");
+            source = error.source();
+        }
+        ProbeError::Unknown(UnknownCause::LocalError(message))
+    }
+}
+
+impl From<ProbeFailure> for ProbeError {
+    fn from(failure: ProbeFailure) -> ProbeError {
+        ProbeError::Failed(failure)
+    }
+}
+
+impl From<ProbeError> for ProbeOutcome {
+    fn from(error: ProbeError) -> ProbeOutcome {
+        match error {
+            ProbeError::Failed(failure) => ProbeOutcome::Unhealthy(failure),
+            ProbeError::Unknown(cause) => ProbeOutcome::Unknown(cause),
+        }
+    }
+}
