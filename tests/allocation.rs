@@ -6,11 +6,11 @@
 use std::alloc::System;
 use std::time::Duration;
 
-use defib_engine::event::EngineEvent;
 use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::observation::{Observation, ProbeKind, ProbePath};
-use defib_engine::saved::SavedState;
-use defib_engine::settings::ClusterSettings;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::ClusterModel;
 use defib_simulator::vip::VipMode;

@@ -22,18 +22,18 @@ use std::time::Duration;
 
 use defib::driver::{EngineDriver, EnginePorts};
 use defib_engine::action::ActionClass;
-use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
-use defib_engine::event::{EngineEvent, StepPermit};
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
+use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::record::{JournalBatch, StepOutcome};
+use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
     ApiserverStatus, ClusterId, ContainerExit, CrashLoopBackOff, EtcdStatus, ExitCause, KubeletLog, MachineIdentity,
     Observation, PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath as Way, ProbeTarget,
     TalosService, TalosServices,
 };
-use defib_engine::record::{JournalBatch, StepOutcome};
-use defib_engine::route::ApiRoute;
-use defib_engine::settings::{ClusterSettings, OperatingMode};
-use defib_engine::status::ClusterStatus;
+use defib_engine::state::route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
 

@@ -2,7 +2,7 @@
 //! quantile.
 
 use defib_engine::observation::HistogramSample;
-use defib_engine::quantile::histogram_quantile;
+use defib_engine::state::quantile::histogram_quantile;
 use proptest::prelude::*;
 
 /// etcd's bucket bounds in seconds, and `+Inf`.

@@ -32,7 +32,7 @@ mod wrap;
 use std::path::{Path, PathBuf};
 
 use defib_engine::diagnosis;
-use defib_engine::proof::PlaybookProof;
+use defib_engine::safety::proof::PlaybookProof;
 use walls::SourceFile;
 
 /// An architecture rule, a source that violates it, and one that does not.
@@ -48,7 +48,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (walls::engine_is_pure, ("src/engine/x.rs", "use std::{fmt, fs};"), ("src/defib/driver.rs", "use std::fs;")),
     (
         walls::engine_respects_layers,
-        ("src/engine/view.rs", "use crate::time::Now;\nuse crate::fleet::Fleet;\n"),
+        ("src/engine/state/view.rs", "use crate::time::Now;\nuse crate::fleet::Fleet;\n"),
         (
             "src/engine/fleet.rs",
             "use crate::view::View;\n\n#[cfg(test)]\nmod tests {\n    use crate::unheard::Of;\n}\n",
@@ -61,7 +61,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         walls::engine_respects_layers,
-        ("src/engine/view.rs", "use crate::{time, fleet};"),
+        ("src/engine/state/view.rs", "use crate::{time, fleet};"),
         ("src/engine/playbook.rs", "use crate::check::Check;"),
     ),
     (
@@ -82,7 +82,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (
         walls::presentation_avoids_engine_internals,
         ("src/presentation/metrics.rs", "use defib_engine::fleet::Fleet;"),
-        ("src/presentation/metrics.rs", "use defib_engine::status::Status;"),
+        ("src/presentation/metrics.rs", "use defib_engine::interface::status::Status;"),
     ),
     (
         walls::only_daemon_and_cli_compose,

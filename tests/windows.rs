@@ -7,8 +7,8 @@ use defib_engine::observation::{
     APISERVER, ApiserverStatus, CpuTimes, EtcdStatus, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome,
     ProbePath, ProbeTarget, TalosMachine, VipStatus,
 };
+use defib_engine::state::window::SampleWindows;
 use defib_engine::time::MonotonicTime;
-use defib_engine::window::SampleWindows;
 use proptest::prelude::*;
 
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];

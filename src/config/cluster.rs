@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use defib_engine::threshold::ThresholdOverrides;
+use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlMap, YamlReader};
 

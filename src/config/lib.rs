@@ -34,10 +34,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfig};
-use defib_engine::limit::DisruptionLimits;
-use defib_engine::maintenance::MaintenanceWindow;
-use defib_engine::settings::OperatingMode;
-use defib_engine::threshold::ThresholdOverrides;
+use defib_engine::finding::threshold::ThresholdOverrides;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::safety::limit::DisruptionLimits;
+use defib_engine::safety::maintenance::MaintenanceWindow;
 pub use hypervisors::{HypervisorConfig, ProxmoxConfig, ProxmoxEndpoint, ProxmoxTokenConfig, ProxmoxTrust, is_uuid};
 pub use logs::LogReceiverConfig;
 pub use metrics::MetricsListenerConfig;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use defib_engine::action::ActionClass;
-use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::safety::maintenance::MaintenanceWindow;
 use defib_formats::yaml::{YamlMap, YamlNode, YamlReader, quote_value};
 
 use super::fields::parse_keyword;

@@ -18,7 +18,7 @@
 
 use std::path::{Path, PathBuf};
 
-use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::safety::maintenance::MaintenanceWindow;
 use defib_formats::yaml::{YamlMap, YamlNode, YamlReader};
 
 use super::fields::parse_keyword;

@@ -7,9 +7,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use defib_engine::limit::DisruptionLimits;
-use defib_engine::settings::OperatingMode;
-use defib_engine::threshold::ThresholdOverrides;
+use defib_engine::finding::threshold::ThresholdOverrides;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::safety::limit::DisruptionLimits;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
 

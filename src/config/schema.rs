@@ -4,7 +4,7 @@
 //! another file.
 
 use defib_engine::diagnosis::{self, DiagnosisRule};
-use defib_engine::threshold::ThresholdUnit;
+use defib_engine::finding::threshold::ThresholdUnit;
 use defib_formats::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use serde_json::{Map, Value, json};
 

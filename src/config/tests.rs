@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use defib_engine::limit::RateLimit;
+use defib_engine::safety::limit::RateLimit;
 use defib_formats::yaml::YamlErrors;
 use proptest::prelude::*;
 

@@ -8,10 +8,12 @@
 
 use std::time::Duration;
 
-use defib_engine::debounce::DebounceTiming;
 use defib_engine::diagnosis::{self, DiagnosisRule};
-use defib_engine::threshold::{CLOSES_AFTER, MAX_DEBOUNCE, OPENS_AFTER, Threshold, ThresholdOverrides, ThresholdUnit};
+use defib_engine::finding::threshold::{
+    CLOSES_AFTER, MAX_DEBOUNCE, OPENS_AFTER, Threshold, ThresholdOverrides, ThresholdUnit,
+};
 use defib_engine::time::HumanDuration;
+use defib_engine::time::debounce::DebounceTiming;
 use defib_formats::yaml::{YamlNode, YamlReader, quote_value, suggest_or_list};
 
 /// Parses overrides on top of `defaults`. Invalid values are omitted and reported to `reader`.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 
-use defib_engine::settings::VipProvider;
+use defib_engine::interface::settings::VipProvider;
 use defib_formats::yaml::{YamlMap, YamlReader};
 
 use super::fields::{parse_keyword, parse_socket_addr};

@@ -6,10 +6,10 @@ use std::path::Path;
 use defib_config::{AllowedPlaybook, ClusterConfig, Config, playbook};
 use defib_engine::check::GuardSet;
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::observation::ProbeRequirement;
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::PlaybookProof;
-use defib_engine::settings::ClusterSettings;
+use defib_engine::safety::proof::PlaybookProof;
 use defib_formats::yaml::{YamlErrors, YamlReader};
 use defib_presentation::api::WatchedCluster;
 

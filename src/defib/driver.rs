@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::command::CommandReply;
-use defib_engine::event::{EngineEvent, PollOutput, StepPermit};
 use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::interface::command::CommandReply;
+use defib_engine::interface::event::{EngineEvent, PollOutput, StepPermit};
+use defib_engine::interface::record::JournalBatch;
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::record::JournalBatch;
-use defib_engine::route::ApiRoute;
-use defib_engine::saved::SavedState;
-use defib_engine::status::ClusterStatus;
+use defib_engine::state::route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 
 /// The engine's interface to its environment. No method may block.

@@ -2,6 +2,8 @@
 //!
 //! `debounce` decides when a finding opens and closes; `incident` and `check` decide what follows from it.
 
+pub mod threshold;
+
 use std::fmt;
 use std::time::Duration;
 

@@ -16,17 +16,17 @@ pub use settings::FleetSettings;
 use crate::action::ActionClass;
 use crate::cluster::burst::ProbeRateLimiter;
 use crate::cluster::{ClusterEngine, ClusterSeed};
-use crate::command::{CommandReply, OperatorCommand};
-use crate::event::{EngineEvent, ObserverHealth, PollOutput};
-use crate::ledger::{ActionLedger, WindowUsage};
-use crate::limit::DisruptionLimits;
+use crate::interface::command::{CommandReply, OperatorCommand};
+use crate::interface::event::{EngineEvent, ObserverHealth, PollOutput};
+use crate::interface::saved::SavedState;
+use crate::interface::settings::ClusterSettings;
+use crate::interface::status::ClusterStatus;
 use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
-use crate::saved::SavedState;
-use crate::settings::ClusterSettings;
-use crate::status::ClusterStatus;
+use crate::safety::ledger::{ActionLedger, WindowUsage};
+use crate::safety::limit::DisruptionLimits;
+use crate::state::view::FleetContext;
 use crate::time::{ClockReading, MonotonicTime};
-use crate::view::FleetContext;
 
 /// The engines of all clusters, and the state of defib itself.
 pub struct FleetEngine {

@@ -25,6 +25,7 @@
 
 mod graph;
 mod messages;
+pub mod restoration;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +36,8 @@ pub(crate) use self::graph::{CausalNode, ClusterTopology};
 use self::messages::{UNVERIFIABLE_MESSAGE, describe_changes, incident_record};
 use crate::diagnosis::{self, Component, map};
 use crate::finding::{FindingKey, Severity, StackLayer};
-use crate::record::{IncidentState, JournalRecord};
-use crate::saved::OpenIncident;
+use crate::interface::record::{IncidentState, JournalRecord};
+use crate::interface::saved::OpenIncident;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A change is written when it has lasted this long. If defib's own network is down, every node stops responding within

@@ -2,15 +2,17 @@
 //!
 //! The binary's `playbook` module handles the YAML, its errors and its lint.
 
+pub(crate) mod repair;
+
 use std::time::Duration;
 
 use crate::action::{Action, ActionClass, VmOperation};
 use crate::check::SafetyCheck;
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
-use crate::limit::PlaybookLimits;
 use crate::observation::NodeName;
-use crate::proof::PlaybookProof;
+use crate::safety::limit::PlaybookLimits;
+use crate::safety::proof::PlaybookProof;
 
 /// One recovery: when it applies, what it requires, what it does, and how defib verifies it.
 #[derive(Clone, Debug)]

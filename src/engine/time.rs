@@ -3,6 +3,10 @@
 //! [`MonotonicTime`] orders events and measures durations. The wall clock [`UnixMs`] only timestamps data that outlives
 //! the process.
 
+pub mod debounce;
+pub(crate) mod flapping;
+pub mod schedule;
+
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use defib_engine::interface::status::NodeMetrics;
 use defib_engine::observation::NodeName;
-use defib_engine::status::NodeMetrics;
 
 use super::body::{ConditionChange, RecordBody};
 

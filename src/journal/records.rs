@@ -2,11 +2,11 @@
 //! and each outcome completes one.
 
 use defib_engine::finding::FindingKey;
-use defib_engine::record::{
+use defib_engine::interface::record::{
     JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent, StepOutcome, UnresolvedFindings,
 };
-use defib_engine::regression::{Regression, RegressionKind};
-use defib_engine::route::ApiRoute;
+use defib_engine::safety::regression::{Regression, RegressionKind};
+use defib_engine::state::route::ApiRoute;
 use defib_engine::time::UnixMs;
 use defib_system::clock::BootTime;
 

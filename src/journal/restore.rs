@@ -9,15 +9,16 @@ use std::time::Duration;
 use defib_engine::action::{Action, ActionClass, RestartableService};
 use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
-use defib_engine::ledger::{
-    self, LONGEST_WINDOW, PlaybookAck, Reservation, RunEffect, TimestampedRow, UnconfirmedRestart,
-};
+use defib_engine::interface::record::{JournalBatch, JournalRecord, StepIntent, StepOutcome, UnresolvedFindings};
+use defib_engine::interface::saved::{OpenIncident, SavedState};
 use defib_engine::observation::ClusterId;
-use defib_engine::pause::{ClusterPause, PauseKind};
-use defib_engine::record::{JournalBatch, JournalRecord, StepIntent, StepOutcome, UnresolvedFindings};
-use defib_engine::regression::{Regression, RegressionKind};
-use defib_engine::route::ApiRoute;
-use defib_engine::saved::{OpenIncident, SavedState};
+use defib_engine::safety::ledger;
+use defib_engine::safety::ledger::{
+    LONGEST_WINDOW, PlaybookAck, Reservation, RunEffect, TimestampedRow, UnconfirmedRestart,
+};
+use defib_engine::safety::pause::{ClusterPause, PauseKind};
+use defib_engine::safety::regression::{Regression, RegressionKind};
+use defib_engine::state::route::ApiRoute;
 use defib_engine::time::UnixMs;
 use defib_system::clock::BootTime;
 

@@ -10,7 +10,7 @@ mod state;
 use std::collections::BTreeMap;
 
 use defib_engine::finding::FindingKey;
-use defib_engine::record::{IncidentState, RunOutcome};
+use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_journal::body::{
     self, BlockerBody, CommandBody, CommandKind, ConditionChange, DecisionBody, FindingBody, HarmBody, IncidentBody,
     OutcomeBody, RouteBody,

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand};
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand};
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
 use defib_journal::{NewRecord, NoticeAck, NoticeBody};
 use defib_system::clock::Clock;
 use thiserror::Error;
@@ -476,7 +476,7 @@ mod tests {
         let mut readers = tokio::task::JoinSet::new();
         for _ in 0..2 * MAX_QUEUED_COMMANDS {
             let hub = Arc::clone(&hub);
-            let request = OperatorAction::Preview(defib_engine::command::RecoveryRequest::default());
+            let request = OperatorAction::Preview(defib_engine::interface::command::RecoveryRequest::default());
             let reader = readers.spawn(async move { hub.request("a".into(), request).await });
             tokio::task::yield_now().await;
             // A client that disconnects does not release its permit.

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use defib_engine::event::EngineEvent;
 use defib_engine::finding::FindingSubject;
-use defib_engine::ledger::LimitUsage;
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome};
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
     ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeScope, ProbeTarget, SnapshotStatus,
 };
-use defib_engine::record::{JournalBatch, JournalRecord, RunOutcome};
-use defib_engine::status::ClusterStatus;
+use defib_engine::safety::ledger::LimitUsage;
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 
@@ -324,7 +324,7 @@ fn sync_gauges<T: Ord>(published: &mut BTreeSet<T>, current: BTreeSet<T>, set: i
 mod tests {
     use defib_engine::finding::{FindingKey, FindingSubject};
     use defib_engine::incident::Incident;
-    use defib_engine::record::IncidentState;
+    use defib_engine::interface::record::IncidentState;
     use defib_engine::time::MonotonicTime;
 
     use super::*;

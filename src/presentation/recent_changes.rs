@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::{FindingKey, StackLayer};
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ChangeKind, ClusterChange};
-use defib_engine::status::ClusterStatus;
 use defib_engine::time::{HumanDuration, UnixMs};
 
 /// The components that workloads cannot affect.

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::NodeName;
-use defib_engine::record::StepOutcome;
 use defib_engine::time::MonotonicTime;
 
 use crate::node::SimulatedNode;

@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::action::{PRIORITY_CPU_UNITS, VmOperation};
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{
     GuestUsage, HostTask, HypervisorHost, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
     VirtualMachine, VmState, VmStopInitiator,
 };
-use defib_engine::record::StepOutcome;
 use defib_engine::time::MonotonicTime;
 
 use crate::ClusterModel;

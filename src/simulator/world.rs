@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::action::{Action, RestartableContainer, RestartableService};
-use defib_engine::event::{EngineEvent, StepPermit};
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::record::{StepId, StepOutcome};
+use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::observation::{
     ClusterId, NodeName, Observation, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeTarget,
     TimeoutStage, UnknownCause,
 };
 use defib_engine::playbook::Playbook;
-use defib_engine::record::{StepId, StepOutcome};
-use defib_engine::schedule::ProbeSchedule;
-use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::time::schedule::ProbeSchedule;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use crate::ClusterModel;

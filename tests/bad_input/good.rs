@@ -4,9 +4,9 @@ use std::path::Path;
 
 use defib_config::playbook;
 use defib_config::playbook::{BUILTIN_PLAYBOOKS, builtin_text};
-use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
-use defib_engine::saved::SavedState;
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::record::{IncidentState, JournalBatch, JournalRecord};
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
 use defib_journal::{Journal, NewRecord, RecordBody, WriteBatch};

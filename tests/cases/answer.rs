@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
-use defib_engine::status::{ClusterStatus, Finding};
+use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_presentation::api::{CauseConfidence, HealthLevel};
 use serde::{Deserialize, Serialize};
 

@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use defib_engine::record::{JournalRecord, RecordedCommand};
+use defib_engine::interface::record::{JournalRecord, RecordedCommand};
 use defib_engine::time::UnixMs;
 use defib_journal::{IntentRow, Journal, NewRecord, WriteBatch, records, restore};
 use defib_system::clock::BootTime;
@@ -75,8 +75,8 @@ fn as_writer() {
         };
         let pause: NewRecord = records::to_row(&pause, "prod", UnixMs(BASE_MS), Some(&current_boot()));
         let ended = records::outcome_row(
-            &defib_engine::record::StepId(format!("prod/{run}/1")),
-            &defib_engine::record::StepOutcome::Done("restarted".to_owned()),
+            &defib_engine::interface::record::StepId(format!("prod/{run}/1")),
+            &defib_engine::interface::record::StepOutcome::Done("restarted".to_owned()),
             UnixMs(BASE_MS),
         );
         append(&opened.journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });

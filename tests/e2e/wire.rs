@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_clusters::client::talos::{ConfigFileCredential, TalosActionError, TalosClient};
 use defib_clusters::observe::{ClusterObserver, scheduler};
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{
     CONTROLLER_MANAGER, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
 };

@@ -1,7 +1,7 @@
 //! The input lines that begin with `ask`: an operator's commands.
 
-use defib_engine::command::{OperatorAction, OperatorCommand, RecoveryRequest};
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::command::{OperatorAction, OperatorCommand, RecoveryRequest};
+use defib_engine::interface::event::EngineEvent;
 
 use super::{ScenarioRunner, parse_duration};
 

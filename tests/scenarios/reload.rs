@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::saved::SavedState;
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::settings::OperatingMode;
 
 use super::ScenarioRunner;
 

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use defib_engine::action::ActionClass;
-use defib_engine::blocker::{Blocker, WHEN_CONDITION};
 use defib_engine::check::{GUARDS, REQUIREMENTS};
-use defib_engine::command::{CommandReply, RecoveryPlan, RecoveryPreview};
 use defib_engine::diagnosis;
-use defib_engine::event::StepPermit;
-use defib_engine::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
-use defib_engine::status::{ClusterStatus, UnknownCondition};
+use defib_engine::interface::command::{CommandReply, RecoveryPlan, RecoveryPreview};
+use defib_engine::interface::event::StepPermit;
+use defib_engine::interface::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
+use defib_engine::interface::status::{ClusterStatus, UnknownCondition};
+use defib_engine::safety::blocker::{Blocker, WHEN_CONDITION};
 use defib_engine::time::MonotonicTime;
 
 /// The findings and checks whose full text a scenario shows.

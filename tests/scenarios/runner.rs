@@ -17,17 +17,17 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use defib_engine::action::ActionClass;
-use defib_engine::command::CommandReply;
-use defib_engine::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
 use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::interface::command::CommandReply;
+use defib_engine::interface::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
+use defib_engine::interface::record::{JournalBatch, JournalRecord, StepId, StepIntent, StepOutcome};
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
     ClusterId, NodeName, Observation, ProbeKind, ProbePath, ProbeRequirement, ProbeTarget,
 };
 use defib_engine::playbook::Playbook;
-use defib_engine::record::{JournalBatch, JournalRecord, StepId, StepIntent, StepOutcome};
-use defib_engine::saved::SavedState;
-use defib_engine::settings::{ClusterSettings, OperatingMode};
-use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
 use defib_journal::{NewRecord, records, restore};
 

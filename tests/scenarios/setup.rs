@@ -5,10 +5,10 @@ use std::time::Duration;
 use defib_engine::action::ActionClass;
 use defib_engine::diagnosis;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::interface::settings::{ClusterSettings, OperatingMode, VipProvider};
 use defib_engine::observation::{NodeName, ProbeKind, ProbeRequirement};
 use defib_engine::playbook::Playbook;
-use defib_engine::settings::{ClusterSettings, OperatingMode, VipProvider};
+use defib_engine::safety::maintenance::MaintenanceWindow;
 
 use super::credentials;
 

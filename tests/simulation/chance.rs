@@ -5,9 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use defib_config::playbook;
-use defib_engine::command::{OperatorAction, RecoveryRequest};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::command::{OperatorAction, RecoveryRequest};
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{
     BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS, REFUSAL_FAULTS, SUBTLE_FAULTS, UNREPAIRABLE_FAULTS,

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use defib_engine::action::{Action, ActionClass, RestartableContainer};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::ledger::DISRUPTION_SPACING;
-use defib_engine::limit::DisruptionLimits;
+use defib_engine::interface::record::{JournalRecord, RecordedCommand};
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::observation::ProbeKind;
-use defib_engine::record::{JournalRecord, RecordedCommand};
-use defib_engine::settings::OperatingMode;
+use defib_engine::safety::ledger::DISRUPTION_SPACING;
+use defib_engine::safety::limit::DisruptionLimits;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use defib_simulator::node::{ProcessState, SimulatedNode};

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use defib_config::playbook;
 use defib_engine::finding::Severity;
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{Fault, FaultKind};
 use defib_simulator::vip::VipMode;

@@ -36,7 +36,7 @@ use chance::SimulationScript;
 use company::InstanceGroup;
 use defib_engine::check::{GUARDS, GuardSet};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use invariants::{InvariantChecker, InvariantViolation};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use defib_engine::proof::PlaybookProof;
+use defib_engine::safety::proof::PlaybookProof;
 
 /// Returns the paths that a page names in backticks: `src/…`, `tests/…`, `docs/…`, `deploy/…`, `playbooks/…`. Skips
 /// paths with a placeholder or a glob.

@@ -8,12 +8,12 @@ use defib_engine::action::{ACTION_SPECS, Action, ActionSyntax};
 use defib_engine::check::{GUARDS, REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 use defib_engine::finding::RuleScope;
-use defib_engine::ledger::{
-    DISRUPTION_SPACING, EXHAUSTION_RUNS, EXHAUSTION_WINDOW, INEFFECTIVE_RUN_BACKOFF, LONGEST_WINDOW,
-};
-use defib_engine::limit::{DisruptionLimits, PlaybookLimits, RateLimit};
 use defib_engine::observation::PROBES;
 use defib_engine::playbook::Playbook;
+use defib_engine::safety::ledger::{
+    DISRUPTION_SPACING, EXHAUSTION_RUNS, EXHAUSTION_WINDOW, INEFFECTIVE_RUN_BACKOFF, LONGEST_WINDOW,
+};
+use defib_engine::safety::limit::{DisruptionLimits, PlaybookLimits, RateLimit};
 use defib_engine::time::HumanDuration;
 
 /// Returns each page's file name in `docs/reference` and its text.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::NodeName;
-use defib_engine::route::ApiRoute;
+use defib_engine::state::route::ApiRoute;
 use defib_system::listener::bind_with_retry;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use socket2::{SockRef, TcpKeepalive};

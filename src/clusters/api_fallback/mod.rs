@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use defib_config::ClusterConfig;
 use defib_engine::observation::ClusterId;
-use defib_engine::route::ApiRoute;
+use defib_engine::state::route::ApiRoute;
 pub use fallback_metrics::describe_metrics;
 use kubeconfig::KubeconfigWriter;
 use listener::{FallbackListener, ListenerSettings};

@@ -66,7 +66,7 @@ impl FallbackFixture {
             allowed_unproven: Vec::new(),
             snapshots: None,
             maintenance: Vec::new(),
-            thresholds: defib_engine::threshold::ThresholdOverrides::default(),
+            thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
             api_fallback: Some(ApiFallbackConfig {
                 listen: Some(address),
                 max_connections: connections,

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_config::{ClusterConfig, VipAddress, VipConfig};
+use defib_engine::interface::settings::VipProvider;
 use defib_engine::observation::{ProbePath, UnknownCause};
-use defib_engine::settings::VipProvider;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;

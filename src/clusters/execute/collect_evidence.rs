@@ -6,9 +6,9 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use defib_engine::event::StepPermit;
+use defib_engine::interface::event::StepPermit;
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::PodContainer;
-use defib_engine::record::StepOutcome;
 use defib_system::private_files;
 use defib_transport::ProbeError;
 

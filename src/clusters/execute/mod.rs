@@ -20,8 +20,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use defib_engine::action::Action;
-use defib_engine::event::{EngineEvent, StepPermit};
-use defib_engine::record::StepOutcome;
+use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::record::StepOutcome;
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
-use defib_engine::record::StepOutcome;
 use defib_engine::time::HumanDuration;
 use defib_system::awake_time;
 use defib_system::awake_time::AwakeInstant;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::ProbeFailure;
-use defib_engine::record::StepOutcome;
 use defib_engine::time::HumanDuration;
 use defib_system::awake_time;
 use defib_transport::ProbeError;

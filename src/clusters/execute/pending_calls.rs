@@ -10,9 +10,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use defib_engine::action::Action;
-use defib_engine::event::StepPermit;
+use defib_engine::interface::event::StepPermit;
+use defib_engine::interface::record::StepId;
 use defib_engine::observation::NodeName;
-use defib_engine::record::StepId;
 use tokio::sync::watch;
 
 /// The calls that Talos would leave unfinished if defib disconnected. Clones share the list.

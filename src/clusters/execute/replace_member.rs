@@ -14,9 +14,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::event::StepPermit;
+use defib_engine::interface::event::StepPermit;
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
-use defib_engine::record::StepOutcome;
 use defib_system::awake_time::AwakeInstant;
 use defib_system::private_files;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use defib_engine::action::RestartableService;
-use defib_engine::record::StepOutcome;
+use defib_engine::interface::record::StepOutcome;
 
 use super::outcome::StepError;
 use crate::client::talos::TalosClient;

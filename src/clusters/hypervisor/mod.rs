@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::action::{VmLocation, VmOperation};
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
-use defib_engine::record::StepOutcome;
 use defib_system::awake_time::AwakeInstant;
 use defib_transport::ProbeError;
 

@@ -169,7 +169,7 @@ fn cluster_config(
         allowed_unproven: Vec::new(),
         snapshots: None,
         maintenance: Vec::new(),
-        thresholds: defib_engine::threshold::ThresholdOverrides::default(),
+        thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
         api_fallback: None,
         logs_dir: None,
         cluster_api: None,

@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{
     Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, is_sole_apiserver_running,
 };
-use defib_engine::schedule::ProbeSchedule;
+use defib_engine::time::schedule::ProbeSchedule;
 use defib_system::awake_time;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

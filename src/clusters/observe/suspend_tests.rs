@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
 
 use defib_config::PemFilePaths;
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::event::EngineEvent;
 use defib_transport::testing::{LOOPBACK, TestCa};
 use http_body_util::Full;
 use hyper::body::Bytes;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use defib_config::{EtcdMetricsConfig, NodeConfig, NodePorts, TalosCredential as TalosFile};
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::ProbeData;
 use tokio::sync::mpsc;
 
@@ -27,7 +27,7 @@ pub(super) fn cluster_config(fixture: &TlsFixture, apiserver: u16) -> ClusterCon
         allowed_unproven: Vec::new(),
         snapshots: None,
         maintenance: Vec::new(),
-        thresholds: defib_engine::threshold::ThresholdOverrides::default(),
+        thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
         api_fallback: None,
         logs_dir: None,
         cluster_api: None,

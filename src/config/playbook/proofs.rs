@@ -6,7 +6,7 @@
 //! playbook is unproven.
 
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::PlaybookProof;
+use defib_engine::safety::proof::PlaybookProof;
 
 use super::builtin_text;
 use super::read::RENAMED_KEY;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use defib_engine::action::{Action, RestartableService};
-use defib_engine::limit::RateLimit;
+use defib_engine::safety::limit::RateLimit;
 use proptest::prelude::*;
 
 use super::*;

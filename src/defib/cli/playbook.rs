@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use defib_config::playbook::{BUILTIN_PLAYBOOKS, PlaybookSource};
 use defib_config::{ClusterConfig, Config, playbook};
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::PlaybookProof;
+use defib_engine::safety::proof::PlaybookProof;
 use defib_engine::time::HumanDuration;
 use defib_formats::yaml::{YamlErrors, suggest_or_list};
 use defib_presentation::report::{COLUMNS, wrap};

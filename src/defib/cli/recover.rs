@@ -15,8 +15,8 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use defib_config::{ClusterConfig, Config};
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::settings::OperatingMode;
 use defib_formats::yaml::suggest_or_list;
 use defib_journal::{JournalError, NewRecord, RecordBody};
 use defib_presentation::api;
@@ -507,8 +507,8 @@ impl<'a> RecoverSession<'a> {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::blocker::UnblockCondition;
     use defib_engine::observation::ProbeKind;
+    use defib_engine::safety::blocker::UnblockCondition;
     use defib_engine::time::MonotonicTime;
 
     use super::*;

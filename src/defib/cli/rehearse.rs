@@ -12,9 +12,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use defib_config::{ReceiverConfig, playbook};
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::PlaybookProof;
-use defib_engine::settings::OperatingMode;
+use defib_engine::safety::proof::PlaybookProof;
 use defib_engine::time::UnixMs;
 use defib_formats::yaml::did_you_mean;
 use defib_journal::RecordBody;

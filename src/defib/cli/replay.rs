@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use defib_config::{override_disruptive_limit, playbook, set_threshold};
 use defib_engine::diagnosis;
+use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::limit::DisruptionLimits;
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::settings::OperatingMode;
-use defib_engine::threshold::ThresholdOverrides;
+use defib_engine::safety::limit::DisruptionLimits;
 use defib_engine::time::{ClockReading, HumanDuration};
 use defib_formats::yaml::did_you_mean;
 use defib_journal::recording::{RecordedIntent, Recording, RecordingHeader};

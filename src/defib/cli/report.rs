@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use defib_config::Config;
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::PlaybookProof;
+use defib_engine::safety::proof::PlaybookProof;
 use defib_journal::{heartbeat, writer_pid};
 use defib_presentation::api::WatchedCluster;
 use defib_presentation::report::postmortem::{PostmortemInput, build_postmortem, log_statements, render_markdown};

@@ -3,8 +3,8 @@
 use std::os::unix::process::CommandExt;
 
 use defib_config::Config;
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::settings::OperatingMode;
 use defib_journal::{JournalError, NewRecord};
 use defib_presentation::report::line;
 use defib_system::wall_clock;

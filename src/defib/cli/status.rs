@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_config::Config;
-use defib_engine::record::RunOutcome;
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::record::RunOutcome;
+use defib_engine::interface::settings::OperatingMode;
 use defib_journal::{JournalReader, RecordRow, heartbeat};
 use defib_presentation::api::{ClusterStateJson, WatchedCluster};
 use defib_presentation::history::{ClusterHistory, JournalHistory, RecordStamp};

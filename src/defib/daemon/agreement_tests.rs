@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_config::playbook;
-use defib_engine::event::{EngineEvent, ObserverHealth, StepPermit};
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::interface::record::JournalBatch;
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::record::JournalBatch;
-use defib_engine::saved::SavedState;
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{NewRecord, RecordBody, RecordRow, records};
 use defib_presentation::api;
@@ -50,7 +50,7 @@ impl EnginePorts for CapturingPorts {
     fn start_step(&mut self, step: StepPermit) {
         self.steps.push(step);
     }
-    fn route(&mut self, _: &ClusterId, _: defib_engine::route::ApiRoute) {}
+    fn route(&mut self, _: &ClusterId, _: defib_engine::state::route::ApiRoute) {}
     fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
         self.states.observe(cluster, status);
     }

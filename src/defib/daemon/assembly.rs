@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-use defib_engine::event::EngineEvent;
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::event::EngineEvent;
 use defib_engine::time::ClockReading;
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::body::StartBody;

@@ -11,9 +11,9 @@ use std::net::SocketAddr;
 
 use defib_config::{ClusterConfig, Config, NodeConfig};
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::record::JournalBatch;
+use defib_engine::interface::saved::SavedState;
 use defib_engine::observation::ClusterId;
-use defib_engine::record::JournalBatch;
-use defib_engine::saved::SavedState;
 use defib_engine::time::ClockReading;
 use defib_journal::successors::{ClusterSuccessor, KnownMachine, SuccessorsBody};
 use defib_journal::{RecordBody, WriteBatch, records, restore, successors};

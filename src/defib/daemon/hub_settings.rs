@@ -2,7 +2,7 @@
 
 use defib_config::{ClusterConfig, Config};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::proof::PlaybookProof;
+use defib_engine::safety::proof::PlaybookProof;
 use defib_journal::body::StartBody;
 use defib_presentation::api::WatchedCluster;
 use defib_presentation::hub::HubSettings;

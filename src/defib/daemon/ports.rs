@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use defib_engine::command::CommandReply;
-use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::interface::command::CommandReply;
+use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome, StepId};
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::record::{JournalBatch, JournalRecord, RunOutcome, StepId};
-use defib_engine::route::ApiRoute;
-use defib_engine::status::ClusterStatus;
+use defib_engine::state::route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::body::TextBody;

@@ -10,11 +10,11 @@ use std::sync::{Arc, Weak};
 
 use defib_config::changes::{check_reloadable, list_changes};
 use defib_config::{ClusterConfig, Config, ReceiverConfig, playbook};
-use defib_engine::command::CommandReply;
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::command::CommandReply;
+use defib_engine::interface::saved::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::playbook::Playbook;
-use defib_engine::saved::SavedState;
 use defib_engine::time::ClockReading;
 use defib_formats::yaml::YamlErrors;
 use defib_journal::{Journal, RecordBody, body};

@@ -11,16 +11,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::blocker::Blocker;
 use defib_engine::check::GuardSet;
-use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand, RecoveryRequest};
-use defib_engine::event::{EngineEvent, StepPermit};
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand, RecoveryRequest};
+use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::record::{JournalBatch, StepId};
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::record::{JournalBatch, StepId};
-use defib_engine::route::ApiRoute;
-use defib_engine::status::ClusterStatus;
+use defib_engine::safety::blocker::Blocker;
+use defib_engine::state::route::ApiRoute;
 use defib_engine::time::ClockReading;
 use defib_journal::recording::{
     RecordedBatch, RecordedIntent, RecordedRow, RecordedTurn, Recording, RecordingHeader, RecordingLine,
@@ -248,7 +248,7 @@ impl<'a> ReplayEngine<'a> {
             let text = format!("{} is under way, and {}", run.id, run.phase);
             return ReplayDecision::Blocked(vec![("run".to_owned(), text, "by itself".to_owned())]);
         }
-        let is_match = |decision: &&defib_engine::status::PlaybookDecision| {
+        let is_match = |decision: &&defib_engine::interface::status::PlaybookDecision| {
             decision.playbook == action.playbook && decision.node == action.node
         };
         let decision = status.and_then(|status| status.decisions.iter().find(is_match));

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_engine::event::{EngineEvent, ObserverHealth};
+use defib_engine::interface::event::{EngineEvent, ObserverHealth};
 use defib_journal::{Journal, heartbeat};
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;

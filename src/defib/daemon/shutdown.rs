@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use defib_clusters::execute::{PendingTalosCall, PendingTalosCalls};
 use defib_engine::action::Action;
-use defib_engine::event::EngineEvent;
-use defib_engine::record::{StepId, StepOutcome};
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::record::{StepId, StepOutcome};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 

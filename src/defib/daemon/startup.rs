@@ -1,7 +1,7 @@
 //! Opens the journal at startup and restores the state of earlier processes.
 
 use defib_config::Config;
-use defib_engine::saved::SavedState;
+use defib_engine::interface::saved::SavedState;
 use defib_journal::successors::{KnownMachine, SuccessorsBody};
 use defib_journal::{Journal, JournalError, JournalReader, OpenedJournal, WriteBatch, heartbeat, restore};
 use defib_system::clock;

@@ -2,12 +2,12 @@
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
 use crate::action::Action;
-use crate::blocker::AUTHORITY_GUARD;
+use crate::interface::settings::OperatingMode;
 use crate::observation::ProbeKind;
-use crate::pause::PauseKind;
-use crate::proof::PlaybookProof;
 use crate::reason::{ReasonMessage, reason};
-use crate::settings::OperatingMode;
+use crate::safety::blocker::AUTHORITY_GUARD;
+use crate::safety::pause::PauseKind;
+use crate::safety::proof::PlaybookProof;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: AUTHORITY_GUARD,

@@ -1,12 +1,12 @@
 //! Guard: no limit is reached, and defib can write its journal.
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
-use crate::blocker::BUDGET_GUARD;
-use crate::ledger::BudgetRequest;
 use crate::observation::NodeName;
 use crate::playbook::Playbook;
 use crate::reason::{ReasonMessage, reason};
-use crate::view::ClusterView;
+use crate::safety::blocker::BUDGET_GUARD;
+use crate::safety::ledger::BudgetRequest;
+use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: BUDGET_GUARD,

@@ -32,10 +32,10 @@ use crate::diagnosis::host::no_quorum;
 use crate::diagnosis::host::vm_unprioritised::has_priority;
 use crate::diagnosis::machine::{host_starved, kubelet_wedged, pods_not_written};
 use crate::finding::StackLayer;
-use crate::ledger::INEFFECTIVE_RUN_BACKOFF;
 use crate::observation::{ContainerExit, ExitCause, HypervisorHost, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{ReasonMessage, UnknownReason, reason};
-use crate::view::{DISK_ERROR_TTL, UnexpectedVipServer};
+use crate::safety::ledger::INEFFECTIVE_RUN_BACKOFF;
+use crate::state::view::{DISK_ERROR_TTL, UnexpectedVipServer};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "curable",

@@ -2,7 +2,7 @@
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
 use crate::reason::{ReasonMessage, reason};
-use crate::view::ProbeLookup;
+use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "fresh",

@@ -5,9 +5,9 @@
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::action::RestartableContainer;
+use crate::interface::settings::VipProvider;
 use crate::observation::{PodContainer, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
-use crate::settings::VipProvider;
 
 pub(crate) static RUNNING_CHECK: SafetyCheck = SafetyCheck {
     name: "kube-vip-runs",

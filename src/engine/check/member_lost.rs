@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "member-lost",

@@ -40,17 +40,17 @@ mod vm_undisturbed;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::blocker::{Blocker, CheckResults, UnblockCondition};
-use crate::command::OperatorRequest;
-use crate::ledger::ActionLedger;
+use crate::interface::command::OperatorRequest;
+use crate::interface::settings::OperatingMode;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
-use crate::pause::ClusterPause;
 use crate::playbook::Playbook;
 use crate::reason::ReasonMessage;
-use crate::regression::Regression;
-use crate::settings::OperatingMode;
+use crate::safety::blocker::{Blocker, CheckResults, UnblockCondition};
+use crate::safety::ledger::ActionLedger;
+use crate::safety::pause::ClusterPause;
+use crate::safety::regression::Regression;
+use crate::state::view::ClusterView;
 use crate::time::ClockReading;
-use crate::view::ClusterView;
 
 /// The guards, in evaluation and display order.
 pub static GUARDS: &[&SafetyCheck] = &[

@@ -7,7 +7,7 @@ use crate::diagnosis::etcd::corrupt;
 use crate::finding::{FindingSubject, RuleVerdict};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "another-voter-fit",

@@ -5,7 +5,7 @@ use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::diagnosis::apiserver::is_vip_ready;
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
-use crate::view::ProbeLookup;
+use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "no-ready-apiserver",

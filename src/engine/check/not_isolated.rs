@@ -5,7 +5,7 @@ use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
 use crate::diagnosis::observer::isolated::count_responses;
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{ReasonMessage, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "not-isolated",

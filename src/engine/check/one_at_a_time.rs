@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::{Blocker, CheckContext, OtherRun, SafetyCheck, UnblockCondition, no_probes};
 use crate::action::{Action, ActionClass, RestartableService};
 use crate::diagnosis::machine::{kubelet_down, kubelet_left_stopped};
-use crate::ledger::UNVERIFIED_STEP_WAIT;
 use crate::observation::NodeName;
 use crate::reason::{ReasonMessage, reason};
+use crate::safety::ledger::UNVERIFIED_STEP_WAIT;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "one-at-a-time",

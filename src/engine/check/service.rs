@@ -8,7 +8,7 @@ use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::action::{Action, ActionClass};
 use crate::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, VipStatus};
 use crate::reason::{ReasonMessage, UnknownReason, reason};
-use crate::view::ProbeLookup;
+use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "service",

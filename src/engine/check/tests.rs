@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::action::{Action, ActionClass, RebootMode, RestartableService, VmOperation};
-use crate::ledger::{Reservation, RunEffect};
-use crate::limit::{PlaybookLimits, RateLimit};
+use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     APISERVER, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, MachineIdentity,
     Observation, OomKill, PodContainer, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TalosMachine, TalosService,
     TalosServices, TimeoutStage, TlsFault, VirtualMachine, VmState,
 };
 use crate::playbook::{PlaybookTrigger, Verification};
-use crate::proof::PlaybookProof;
-use crate::settings::ClusterSettings;
-use crate::store::ObservationStore;
+use crate::safety::ledger::{Reservation, RunEffect};
+use crate::safety::limit::{PlaybookLimits, RateLimit};
+use crate::safety::proof::PlaybookProof;
+use crate::state::store::ObservationStore;
+use crate::state::view::FleetContext;
 use crate::time::{MonotonicTime, UnixMs};
-use crate::view::FleetContext;
 
 const SECS_PER_DAY: u64 = 86_400;
 

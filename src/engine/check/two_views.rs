@@ -26,7 +26,7 @@ use crate::diagnosis::vip::hidden::unresponsive_holder;
 use crate::finding::StackLayer;
 use crate::observation::{EtcdStatus, NodeLeases, NodeName, ProbeKind, ProbeTarget, TalosServices, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
-use crate::view::ProbeLookup;
+use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "two-views",

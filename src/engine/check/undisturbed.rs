@@ -17,8 +17,8 @@ use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, vm_undisturbed
 use crate::action::ActionClass;
 use crate::observation::{MachineReplacement, NodeName, ProbeKind, ProbeTarget, TalosService, TalosServices};
 use crate::reason::{ReasonMessage, reason};
-use crate::store::CLUSTER_API_TTL;
-use crate::view::ProbeLookup;
+use crate::state::store::CLUSTER_API_TTL;
+use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "undisturbed",

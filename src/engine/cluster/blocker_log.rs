@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
-use crate::blocker::{Blocker, UnblockCondition};
+use crate::interface::record::JournalRecord;
 use crate::observation::NodeName;
-use crate::record::JournalRecord;
+use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::time::MonotonicTime;
 
 /// How often journal blockers are recorded again while the journal is unresponsive, to detect its recovery.

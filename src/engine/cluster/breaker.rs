@@ -13,9 +13,9 @@ use std::time::Duration;
 use crate::action::{Action, ActionClass};
 use crate::diagnosis::observer::isolated::count_responses;
 use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator};
-use crate::regression::{Regression, RegressionKind};
+use crate::safety::regression::{Regression, RegressionKind};
+use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
-use crate::view::ClusterView;
 
 /// How long after a run ends a loss is still attributed to it.
 const WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
@@ -199,7 +199,7 @@ fn is_api_up(view: &ClusterView<'_>) -> Option<bool> {
     let lookups = nodes.chain([view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip)]);
     let mut all_known = true;
     let mut any_probed = false;
-    for lookup in lookups.filter(|lookup| !matches!(lookup, crate::view::ProbeLookup::NotConfigured)) {
+    for lookup in lookups.filter(|lookup| !matches!(lookup, crate::state::view::ProbeLookup::NotConfigured)) {
         any_probed = true;
         if lookup.facts().is_some_and(ready) {
             return Some(true);

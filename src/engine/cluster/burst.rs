@@ -17,12 +17,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     ClusterId, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget,
     UnknownCause,
 };
-use crate::settings::ClusterSettings;
-use crate::store::ObservationStore;
+use crate::state::store::ObservationStore;
 use crate::time::{ClockReading, MonotonicTime};
 
 /// The times of a burst's rounds, relative to its start.

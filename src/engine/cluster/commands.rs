@@ -8,16 +8,16 @@ use super::escalation::EscalationTracker;
 use super::run::ActiveRun;
 use super::{ClusterEngine, ClusterSeed, PollContext};
 use crate::action::ActionClass;
-use crate::blocker::UnblockCondition;
-use crate::command::{
+use crate::interface::command::{
     CommandReply, MAX_TEXT_BYTES, OperatorAction, OperatorCommand, OperatorRequest, RecoveryPreview, RecoveryRequest,
 };
-use crate::event::PollOutput;
-use crate::ledger::TimestampedRow;
-use crate::maintenance::ActiveWindows;
+use crate::interface::event::PollOutput;
+use crate::interface::record::{JournalRecord, RecordedCommand};
 use crate::observation::NodeName;
-use crate::pause::{ClusterPause, MAX_PAUSE, PauseKind};
-use crate::record::{JournalRecord, RecordedCommand};
+use crate::safety::blocker::UnblockCondition;
+use crate::safety::ledger::TimestampedRow;
+use crate::safety::maintenance::ActiveWindows;
+use crate::safety::pause::{ClusterPause, MAX_PAUSE, PauseKind};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// The maximum number of commands queued for one poll. Further commands are rejected.

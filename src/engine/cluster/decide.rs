@@ -9,21 +9,20 @@ use super::escalation::EscalationTurn;
 use super::run::{ActiveRun, RunPhase};
 use super::tracked::TrackedFinding;
 use super::{ClusterEngine, PollContext};
-use crate::blocker::{BUDGET_GUARD, Blocker, CheckResults, UnblockCondition, WHEN_CONDITION};
 use crate::check::budget::budget_request;
 use crate::check::curable::shared::CORRELATION_WINDOW;
 use crate::check::{CheckContext, OtherRun};
-use crate::command::{OperatorRequest, RecoveryPlan, RecoveryRequest};
 use crate::diagnosis::vip::on_sick_node;
 use crate::finding::{FindingKey, FindingSubject};
+use crate::interface::command::{OperatorRequest, RecoveryPlan, RecoveryRequest};
+use crate::interface::record::JournalRecord;
+use crate::interface::settings::OperatingMode;
 use crate::observation::{NodeName, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget};
-use crate::playbook::Playbook;
+use crate::playbook::{Playbook, repair};
 use crate::reason::reason;
-use crate::record::JournalRecord;
-use crate::repair;
-use crate::settings::OperatingMode;
+use crate::safety::blocker::{BUDGET_GUARD, Blocker, CheckResults, UnblockCondition, WHEN_CONDITION};
+use crate::state::view::ClusterView;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
-use crate::view::ClusterView;
 
 /// The minimum time before a probe is expedited again for a playbook that needs its result.
 const EXPEDITE_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,12 +7,13 @@ use super::{ClusterEngine, PollContext, node_metrics};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
 use crate::incident::{CausalNode, ClusterTopology, FindingGraph, SuspectStep};
+use crate::interface::record::JournalRecord;
+use crate::interface::status;
+use crate::interface::status::SharedFault;
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::UnknownReason;
-use crate::record::JournalRecord;
-use crate::status::{self, SharedFault};
+use crate::state::view::ClusterView;
 use crate::time::ClockReading;
-use crate::view::ClusterView;
 
 /// A fault that begins on most nodes within this window is one shared fault.
 pub(super) const SHARED_FAULT_WINDOW: Duration = Duration::from_secs(5 * 60);

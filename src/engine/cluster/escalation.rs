@@ -11,12 +11,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::blocker::{Blocker, UnblockCondition};
 use crate::finding::FindingKey;
+use crate::interface::record::UnresolvedFindings;
 use crate::observation::NodeName;
 use crate::playbook::Playbook;
 use crate::reason::reason;
-use crate::record::UnresolvedFindings;
+use crate::safety::blocker::{Blocker, UnblockCondition};
 
 /// The failed playbooks per node, with the findings that each left open.
 #[derive(Debug, Default)]

@@ -8,12 +8,12 @@ use crate::diagnosis::host::vm_unprioritised::has_priority;
 use crate::diagnosis::place::PlaceholderValues;
 use crate::diagnosis::{self, memory};
 use crate::finding::FindingKey;
+use crate::interface::status::NodeMetrics;
 use crate::observation::{
     ApiserverStatus, EtcdMetrics, EtcdStatus, HypervisorHost, NodeName, TalosMachine, VirtualMachine,
 };
-use crate::status::NodeMetrics;
-use crate::view::ClusterView;
-use crate::window::ELECTION_WINDOW;
+use crate::state::view::ClusterView;
+use crate::state::window::ELECTION_WINDOW;
 
 /// Returns the metrics of every configured node.
 pub(crate) fn collect(view: &ClusterView<'_>) -> BTreeMap<NodeName, NodeMetrics> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::status::{ClusterStatus, OutagePeriod};
+use crate::interface::status::{ClusterStatus, OutagePeriod};
 use crate::time::{MonotonicTime, UnixMs};
 
 /// An outage that has ended is shown for this long.

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use crate::interface::record::{JournalBatch, JournalRecord, StepId, StepOutcome};
 use crate::observation::ClusterId;
-use crate::record::{JournalBatch, JournalRecord, StepId, StepOutcome};
-use crate::regression::Regression;
+use crate::safety::regression::Regression;
 use crate::time::{MonotonicTime, UnixMs};
 
 /// The journal counts as unresponsive if it does not acknowledge a batch within this time.

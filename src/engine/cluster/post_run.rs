@@ -2,8 +2,8 @@
 
 use super::breaker::is_taken_down;
 use super::{ClusterEngine, PollContext};
-use crate::ledger::RunEffect;
-use crate::record::{JournalRecord, RunOutcome};
+use crate::interface::record::{JournalRecord, RunOutcome};
+use crate::safety::ledger::RunEffect;
 use crate::time::HumanDuration;
 
 impl ClusterEngine {

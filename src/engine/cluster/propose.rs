@@ -13,12 +13,12 @@ use std::time::Duration;
 use super::decide::PlaybookEvaluation;
 use super::run::ActiveRun;
 use super::{ClusterEngine, PollContext};
-use crate::blocker::UnblockCondition;
-use crate::command::{CommandReply, OperatorRequest, RecoveryPreview, RecoveryRequest};
+use crate::interface::command::{CommandReply, OperatorRequest, RecoveryPreview, RecoveryRequest};
+use crate::interface::record::{JournalRecord, RecordedCommand, RunOutcome};
+use crate::interface::settings::OperatingMode;
+use crate::interface::status;
 use crate::observation::NodeName;
-use crate::record::{JournalRecord, RecordedCommand, RunOutcome};
-use crate::settings::OperatingMode;
-use crate::status;
+use crate::safety::blocker::UnblockCondition;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// How long a proposal waits for approval.

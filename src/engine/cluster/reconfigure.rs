@@ -14,9 +14,9 @@ use super::tracked::{FindingTable, TrackedFinding, finding_record};
 use super::{ClusterEngine, ClusterStatus, ObservedState};
 use crate::diagnosis::{self, DiagnosisRule};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
+use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::observation::{ProbeKind, ProbeRequirement};
 use crate::playbook::Playbook;
-use crate::settings::{ClusterSettings, OperatingMode};
 use crate::time::MonotonicTime;
 
 /// Returns every finding that is possible with these settings, from the lowest layer up.

@@ -7,16 +7,16 @@ use super::run::{
 };
 use super::{ClusterEngine, PollContext};
 use crate::action::{Action, ActionClass, VmLocation};
-use crate::blocker::{Blocker, UnblockCondition};
 use crate::check::next_leader::choose_next_leader;
 use crate::diagnosis::machine::{frozen, unreachable};
 use crate::diagnosis::vip::lost;
-use crate::event::StepPermit;
 use crate::finding::{FindingKey, FindingSubject, StackLayer};
-use crate::ledger::{Reservation, RunEffect, UNVERIFIED_STEP_WAIT, UnconfirmedRestart};
+use crate::interface::event::StepPermit;
+use crate::interface::record::{JournalRecord, RunOutcome, StepId, StepIntent, StepOutcome};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget, TalosMachine, VirtualMachine};
 use crate::reason::reason;
-use crate::record::{JournalRecord, RunOutcome, StepId, StepIntent, StepOutcome};
+use crate::safety::blocker::{Blocker, UnblockCondition};
+use crate::safety::ledger::{Reservation, RunEffect, UNVERIFIED_STEP_WAIT, UnconfirmedRestart};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// After a preflight that did not pass, nothing is chosen for this long.

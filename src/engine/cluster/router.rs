@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, UnknownCause};
-use crate::route::{ApiRoute, VIP_HEALTHY_FOR};
+use crate::state::route::{ApiRoute, VIP_HEALTHY_FOR};
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
-use crate::view::{ClusterView, ProbeLookup};
 
 /// A dropped API server must be ready for this long to rejoin, unless there is no other.
 const REJOIN_AFTER: Duration = Duration::from_secs(2);

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::action::{Action, ActionClass};
-use crate::command::OperatorRequest;
-use crate::event::PollOutput;
 use crate::finding::FindingKey;
+use crate::interface::command::OperatorRequest;
+use crate::interface::event::PollOutput;
+use crate::interface::record::StepId;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
-use crate::record::StepId;
-use crate::store::ObservationStore;
+use crate::state::store::ObservationStore;
 use crate::time::{MonotonicTime, UnixMs};
 
 /// The minimum preflight timeout: twice the deadline of most probes, because one may already be in flight.

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::debounce::{DebounceSignal, DebounceTiming, DebounceTransition, Debouncer};
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{CausalFlags, Evidence, FindingKey, RuleVerdict, Severity};
-use crate::flapping::{FlapTracker, RecurrenceTracker};
 use crate::incident::CausalNode;
+use crate::interface::record::JournalRecord;
 use crate::reason::UnknownReason;
-use crate::record::JournalRecord;
+use crate::time::debounce::{DebounceSignal, DebounceTiming, DebounceTransition, Debouncer};
+use crate::time::flapping::{FlapTracker, RecurrenceTracker};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime, SignedMonotonicTime, UnixMs};
 
 /// A warning last seen within this time before a fault masked it may be the cause of that fault.

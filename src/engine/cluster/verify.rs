@@ -9,11 +9,11 @@ use crate::diagnosis::etcd::voter_state;
 use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::diagnosis::vip::on_sick_node;
 use crate::finding::{FindingKey, StackLayer};
-use crate::ledger::RunEffect;
+use crate::interface::record::{JournalRecord, RunOutcome};
 use crate::observation::{ApiserverStatus, NodeName, ProbeKind, ProbeTarget, TalosMachine};
-use crate::record::{JournalRecord, RunOutcome};
+use crate::safety::ledger::RunEffect;
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
-use crate::view::{ClusterView, ProbeLookup};
 
 /// A boot time that is later by more than this many seconds indicates a reboot.
 const BOOT_TIME_TOLERANCE_S: u64 = 15;

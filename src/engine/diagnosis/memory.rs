@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::place::{self, PlaceholderValues};
 use crate::observation::{APISERVER, MemoryConsumer, NodeName, OomKill, OomReport, OomScope, TalosMachine};
-use crate::store::memory::{MemoryTrend, is_larger};
+use crate::state::store::memory::{MemoryTrend, is_larger};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
 
 /// The name of etcd's process.
 pub(crate) const ETCD: &str = "etcd";

@@ -3,11 +3,11 @@
 
 use super::map::{Component, FailureMode};
 use super::place::{PRIORITISE, TemplateVars};
-use crate::debounce::DebounceTiming;
+use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
-use crate::threshold::Threshold;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 /// One condition: an entry in [`super::ALL_RULES`], defined in its own file.
 #[derive(Debug)]

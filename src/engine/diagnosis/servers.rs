@@ -11,8 +11,8 @@ use crate::observation::{
     CredentialInfo, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, ServerCertificate, TlsFault, TlsServer,
     UnknownCause,
 };
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::UnixMs;
-use crate::view::{ClusterView, ProbeLookup};
 
 /// One server of a node, and how defib probes it.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::check::GuardSet;
-use crate::limit::DisruptionLimits;
+use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::observation::ClusterId;
 use crate::playbook::Playbook;
-use crate::settings::{ClusterSettings, OperatingMode};
+use crate::safety::limit::DisruptionLimits;
 
 /// Everything that is set before the first observation.
 #[derive(Clone, Debug, Default)]

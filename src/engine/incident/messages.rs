@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Incident, TrackedIncident};
 use crate::finding::FindingKey;
-use crate::record::{IncidentState, JournalRecord};
+use crate::interface::record::{IncidentState, JournalRecord};
 use crate::time::{HumanDuration, MonotonicTime};
 
 impl Incident {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::limit::RateLimit;
+use defib_engine::safety::limit::RateLimit;
 
 use super::reader::{YamlReader, quote_value};
 use super::tree::{SourcePosition, YamlNode};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use defib_engine::action::{Action, VmOperation};
-use defib_engine::record::{IncidentState, RunOutcome};
+use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_system::clock::BootTime;
 
 use super::{CommandBody, IncidentBody, OutcomeBody, RunBody};

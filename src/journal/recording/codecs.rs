@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use defib_engine::debounce::DebounceTiming;
 use defib_engine::diagnosis;
+use defib_engine::finding::threshold::{CLOSES_AFTER, OPENS_AFTER, ThresholdOverrides};
 use defib_engine::finding::{FindingKey, FindingSubject};
-use defib_engine::ledger::{RunEffect, TimestampedRow};
-use defib_engine::limit::{DisruptionLimits, RateLimit};
+use defib_engine::interface::record::StepId;
 use defib_engine::observation::VmStopInitiator;
-use defib_engine::record::StepId;
-use defib_engine::threshold::{CLOSES_AFTER, OPENS_AFTER, ThresholdOverrides};
+use defib_engine::safety::ledger::{RunEffect, TimestampedRow};
+use defib_engine::safety::limit::{DisruptionLimits, RateLimit};
+use defib_engine::time::debounce::DebounceTiming;
 use serde_json::{Map, Value};
 
 use super::codec::{DecodeError, RecordingCodec, decode_field};

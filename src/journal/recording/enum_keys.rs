@@ -1,17 +1,17 @@
 //! The keys under which a recording stores the variants of the engine's enums. A released key never changes.
 
 use defib_engine::action::{ActionClass, RestartableService};
-use defib_engine::command::OperatorAction;
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::command::OperatorAction;
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::record::StepOutcome;
+use defib_engine::interface::settings::{OperatingMode, VipProvider};
 use defib_engine::observation::{
     DefibLocation, ExitCause, MachineReplacement, OomScope, PodStartProblem, ProbeData, ProbeFailure, ProbeKind,
     ProbeOutcome, ProbePath, ProbeTarget, StallKind, TimeoutStage, TlsFault, TlsServer, UnknownCause, VmPermissions,
     VmState,
 };
-use defib_engine::pause::PauseKind;
-use defib_engine::record::StepOutcome;
-use defib_engine::regression::RegressionKind;
-use defib_engine::settings::{OperatingMode, VipProvider};
+use defib_engine::safety::pause::PauseKind;
+use defib_engine::safety::regression::RegressionKind;
 use serde_json::Value;
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, encode_variant, split_variant, variants};

@@ -29,10 +29,10 @@ mod tests;
 use std::path::PathBuf;
 
 use codec::{DecodeError, RecordingCodec, decode_field, fields};
-use defib_engine::event::EngineEvent;
-use defib_engine::limit::DisruptionLimits;
-use defib_engine::saved::SavedState;
-use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
+use defib_engine::safety::limit::DisruptionLimits;
 use defib_engine::time::ClockReading;
 pub use read::Recording;
 pub use recorder::{FlightRecorder, find_recording};

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use defib_engine::command::OperatorAction;
-use defib_engine::event::EngineEvent;
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::command::OperatorAction;
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::record::{IncidentState, JournalBatch, JournalRecord};
+use defib_engine::interface::saved::SavedState;
 use defib_engine::observation::ClusterId;
-use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
-use defib_engine::saved::SavedState;
 use defib_engine::time::{ClockReading, UnixMs};
 use serde_json::Value;
 

@@ -1,9 +1,10 @@
 //! The keys under which a recording stores the fields of the engine's structs. A released key never changes.
 
-use defib_engine::command::{OperatorCommand, RecoveryRequest};
-use defib_engine::event::ObserverHealth;
-use defib_engine::ledger::{PlaybookAck, Reservation, UnconfirmedRestart};
-use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::interface::command::{OperatorCommand, RecoveryRequest};
+use defib_engine::interface::event::ObserverHealth;
+use defib_engine::interface::record::UnresolvedFindings;
+use defib_engine::interface::saved::{OpenIncident, SavedState};
+use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::observation::{
     ApiserverStatus, ClusterApiState, ContainerExit, CpuTimes, CrashLoopBackOff, CredentialInfo, DiskError, DiskStats,
     EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask,
@@ -12,12 +13,11 @@ use defib_engine::observation::{
     SnapshotInfo, SnapshotStatus, StartedHostTask, SubsystemHealth, TalosMachine, TalosService, TalosServices,
     VipStatus, VirtualMachine, VmPermissions, WorkerMachine, WorkerNode, WorkerPool, WorkerVm,
 };
-use defib_engine::pause::ClusterPause;
-use defib_engine::record::UnresolvedFindings;
-use defib_engine::regression::Regression;
-use defib_engine::route::ApiRoute;
-use defib_engine::saved::{OpenIncident, SavedState};
-use defib_engine::settings::ClusterSettings;
+use defib_engine::safety::ledger::{PlaybookAck, Reservation, UnconfirmedRestart};
+use defib_engine::safety::maintenance::MaintenanceWindow;
+use defib_engine::safety::pause::ClusterPause;
+use defib_engine::safety::regression::Regression;
+use defib_engine::state::route::ApiRoute;
 use serde_json::{Map, Value};
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, fields};

@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use defib_engine::action::{Action, ActionClass};
 use defib_engine::finding::FindingKey;
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::record::{
+    IncidentState, JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent,
+};
 use defib_engine::observation::{NodeName, ProbeKind};
-use defib_engine::record::{IncidentState, JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_simulator::fault::{BASIC_FAULTS, Fault};
 use defib_simulator::vip::VipMode;
@@ -299,7 +301,7 @@ fn records_minutes_before_incident_with_earlier_state() {
     let cluster = CLUSTER.to_owned();
     let node: NodeName = "cp1".to_owned();
     for second in 1..=3_000 {
-        recorder.record_event(&EngineEvent::ObserverHealth(defib_engine::event::ObserverHealth::default()));
+        recorder.record_event(&EngineEvent::ObserverHealth(defib_engine::interface::event::ObserverHealth::default()));
         recorder.record_turn(now(second), std::iter::once(&cluster));
         if second == 600 {
             let intent = StepIntent {

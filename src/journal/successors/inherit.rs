@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::action::ActionClass;
 use defib_engine::finding::{FindingKey, FindingSubject};
-use defib_engine::ledger::{PlaybookAck, Reservation, TimestampedRow};
+use defib_engine::interface::record::UnresolvedFindings;
+use defib_engine::interface::saved::SavedState;
 use defib_engine::observation::ClusterId;
-use defib_engine::pause::ClusterPause;
-use defib_engine::record::UnresolvedFindings;
-use defib_engine::regression::Regression;
-use defib_engine::saved::SavedState;
+use defib_engine::safety::ledger::{PlaybookAck, Reservation, TimestampedRow};
+use defib_engine::safety::pause::ClusterPause;
+use defib_engine::safety::regression::Regression;
 
 use super::{ClusterSuccessor, SuccessorsBody};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use defib_engine::ledger::LONGEST_WINDOW;
-use defib_engine::record::{JournalRecord, RecordedCommand};
-use defib_engine::regression::{Regression, RegressionKind};
+use defib_engine::interface::record::{JournalRecord, RecordedCommand};
+use defib_engine::safety::ledger::LONGEST_WINDOW;
+use defib_engine::safety::regression::{Regression, RegressionKind};
 use defib_system::clock::BootTime;
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,9 +1,9 @@
 //! Tests the state that the next process recovers from the journal.
 
 use defib_engine::finding::FindingKey;
-use defib_engine::ledger::RunEffect;
-use defib_engine::record::{IncidentState, JournalRecord, RecordedCommand, RunOutcome, UnresolvedFindings};
-use defib_engine::saved::SavedState;
+use defib_engine::interface::record::{IncidentState, JournalRecord, RecordedCommand, RunOutcome, UnresolvedFindings};
+use defib_engine::interface::saved::SavedState;
+use defib_engine::safety::ledger::RunEffect;
 
 use super::*;
 

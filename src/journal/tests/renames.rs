@@ -1,6 +1,6 @@
 //! Pauses, limits and harm stops follow their machines when the configuration renames them.
 
-use defib_engine::saved::SavedState;
+use defib_engine::interface::saved::SavedState;
 
 use super::*;
 use crate::DailyUptime;

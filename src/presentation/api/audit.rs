@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use defib_config::NodeConfig;
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
-use defib_engine::status::{ClusterStatus, Finding};
+use defib_engine::interface::status::{ClusterStatus, Finding};
 use serde::Serialize;
 
 use super::headline::{finding_title, outstanding_steps};

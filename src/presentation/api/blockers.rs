@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use defib_engine::blocker::AUTHORITY_GUARD;
 use defib_engine::diagnosis::ETCD_QUORUM_LOST;
+use defib_engine::interface::status::{ClusterStatus, PlaybookDecision};
 use defib_engine::observation::ProbeKind;
-use defib_engine::proof::PlaybookProof;
-use defib_engine::status::{ClusterStatus, PlaybookDecision};
+use defib_engine::safety::blocker::AUTHORITY_GUARD;
+use defib_engine::safety::proof::PlaybookProof;
 use defib_engine::time::MonotonicTime;
 
 use super::{BlockerJson, PlaybookPlanJson, UnblockCategory, UnblockConditionJson, decision_to_json};
@@ -113,8 +113,8 @@ fn blocker_cause(blocker: &BlockerJson, no_quorum: bool) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::blocker::{Blocker, UnblockCondition};
     use defib_engine::reason::ReasonMessage;
+    use defib_engine::safety::blocker::{Blocker, UnblockCondition};
 
     use super::*;
 

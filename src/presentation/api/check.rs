@@ -1,7 +1,7 @@
 //! The result of a one-off check of a cluster: its state, plus the probe results and advice.
 
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{Observation, ProbeOutcome};
-use defib_engine::status::ClusterStatus;
 use serde::Serialize;
 
 use super::{

@@ -1,8 +1,8 @@
 //! The configured facts about a cluster that output text depends on.
 
 use defib_engine::diagnosis::TemplateVars;
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
 
 /// The facts about a watched cluster that come from its configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

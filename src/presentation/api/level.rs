@@ -7,8 +7,8 @@ use std::fmt;
 
 use defib_engine::diagnosis;
 use defib_engine::finding::{NodeLoss, Severity, StackLayer};
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::NodeName;
-use defib_engine::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 
 /// The state of a cluster or a part of it. Of several findings, the greatest level is shown.
@@ -155,9 +155,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use defib_engine::finding::{FindingKey, FindingSubject};
+    use defib_engine::interface::status::{Finding, NodeMetrics, UnknownCondition};
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownReason;
-    use defib_engine::status::{Finding, NodeMetrics, UnknownCondition};
 
     use super::*;
 

@@ -4,10 +4,10 @@
 //! cluster's state in every view, [`CheckReport`] adds the results of a one-off check, and [`CommandResponse`] is the
 //! daemon's response to a command.
 
-use defib_engine::blocker::{Blocker, UnblockCondition};
 use defib_engine::finding::FindingKey;
+use defib_engine::interface::status::PlaybookDecision;
 use defib_engine::reason as engine;
-use defib_engine::status::PlaybookDecision;
+use defib_engine::safety::blocker::{Blocker, UnblockCondition};
 use defib_engine::time::MonotonicTime;
 use defib_journal::body;
 use serde::{Deserialize, Serialize};
@@ -211,7 +211,7 @@ impl From<&UnblockCondition> for UnblockCategory {
     }
 }
 
-fn unknown_to_json(unknown: &defib_engine::status::UnknownCondition) -> UnknownFindingJson {
+fn unknown_to_json(unknown: &defib_engine::interface::status::UnknownCondition) -> UnknownFindingJson {
     UnknownFindingJson {
         key: FindingKeyJson::from(&unknown.key),
         layer: unknown.layer.name().to_owned(),

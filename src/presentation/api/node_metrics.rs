@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 
 /// The metrics of one node.

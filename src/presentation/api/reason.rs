@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use defib_engine::blocker::UnblockCondition;
 use defib_engine::observation::ProbeKind;
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
+use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::time::MonotonicTime;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -1,6 +1,6 @@
 //! The daemon's response to a command, and the plans that it offers.
 
-use defib_engine::command::{CommandReply, RecoveryPlan, RecoveryPreview};
+use defib_engine::interface::command::{CommandReply, RecoveryPlan, RecoveryPreview};
 use defib_engine::time::MonotonicTime;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::restoration::{self, EtcdCopySource};
+use defib_engine::incident::restoration;
+use defib_engine::incident::restoration::EtcdCopySource;
 use serde::{Deserialize, Serialize};
 
 /// How an operator would restore etcd.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use defib_engine::incident::Incident;
-use defib_engine::ledger::LimitUsage;
-use defib_engine::pause::ClusterPause;
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::{ClusterStatus, Finding};
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::{ClusterStatus, Finding};
+use defib_engine::safety::ledger::LimitUsage;
+use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
 pub use defib_journal::body::PauseEntry;
 use defib_journal::{NewRecord, NoticeAck, RECORD_VERSION, RecordBody, body};
@@ -294,7 +294,7 @@ pub struct ApiRouteJson {
 
 impl ApiRouteJson {
     /// Converts the engine's route.
-    pub(super) fn from_route(context: TextContext<'_>, route: &defib_engine::route::ApiRoute) -> ApiRouteJson {
+    pub(super) fn from_route(context: TextContext<'_>, route: &defib_engine::state::route::ApiRoute) -> ApiRouteJson {
         let server = |node: &String| {
             let index = context.cluster.nodes.iter().position(|name| name == node)?;
             context.cluster.servers.get(index).map(|server| format!("https://{server}"))

@@ -4,7 +4,7 @@
 //! outage rules is unknown.
 
 use defib_engine::finding::StackLayer;
-use defib_engine::status::{ClusterStatus, Finding};
+use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_journal::RecordBody;
 
 use crate::api::HealthLevel;
@@ -37,10 +37,10 @@ pub fn record_body(status: &ClusterStatus) -> RecordBody {
 mod tests {
     use defib_engine::finding::{FindingKey, FindingSubject, NodeLoss, RuleScope, Severity};
     use defib_engine::incident::Incident;
+    use defib_engine::interface::record::IncidentState;
+    use defib_engine::interface::status::UnknownCondition;
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownReason;
-    use defib_engine::record::IncidentState;
-    use defib_engine::status::UnknownCondition;
     use defib_engine::time::MonotonicTime;
 
     use super::*;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
-use defib_engine::blocker::UnblockCondition;
 use defib_engine::finding::StackLayer;
-use defib_engine::pause::PauseKind;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::safety::blocker::UnblockCondition;
+use defib_engine::safety::pause::PauseKind;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{NewRecord, RecordBody, body};
 
@@ -205,8 +205,8 @@ fn state_record(context: TextContext<'_>, status: &ClusterStatus) -> body::State
 #[cfg(test)]
 mod tests {
     use defib_engine::action::ActionClass;
-    use defib_engine::pause::ClusterPause;
-    use defib_engine::settings::OperatingMode;
+    use defib_engine::interface::settings::OperatingMode;
+    use defib_engine::safety::pause::ClusterPause;
     use defib_engine::time::UnixMs;
 
     use super::*;

@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use defib_engine::blocker::AUTHORITY_GUARD;
 use defib_engine::diagnosis;
 use defib_engine::finding::{Severity, StackLayer};
-use defib_engine::record::{IncidentState, RunOutcome};
+use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_engine::safety::blocker::AUTHORITY_GUARD;
 use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::body::{BlockerBody, ConditionChange, DecisionBody, RunBody};
 use defib_journal::{NewRecord, RecordBody, RecordRow};

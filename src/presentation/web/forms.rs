@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_engine::command::{CommandReply, OperatorAction, RecoveryRequest};
+use defib_engine::interface::command::{CommandReply, OperatorAction, RecoveryRequest};
 
 use super::guard::FormData;
 

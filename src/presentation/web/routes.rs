@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use defib_engine::command::{OperatorAction, RecoveryRequest};
+use defib_engine::interface::command::{OperatorAction, RecoveryRequest};
 use defib_formats::sanitize::escape_invisible;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
@@ -172,7 +172,10 @@ pub(super) async fn reload(hub: &Arc<StatusHub>, user: String) -> ApiResponse {
     command_response(hub, hub.reload(user).await)
 }
 
-fn command_response(hub: &StatusHub, reply: Result<defib_engine::command::CommandReply, HubError>) -> ApiResponse {
+fn command_response(
+    hub: &StatusHub,
+    reply: Result<defib_engine::interface::command::CommandReply, HubError>,
+) -> ApiResponse {
     match reply {
         Ok(reply) => json_response(
             hub,
@@ -307,7 +310,7 @@ pub fn parse_query(text: Option<&str>) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::settings::OperatingMode;
+    use defib_engine::interface::settings::OperatingMode;
     use defib_system::clock::Clock;
 
     use super::*;

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::command::{CommandReply, OperatorAction, RecoveryRequest};
+use defib_engine::interface::command::{CommandReply, OperatorAction, RecoveryRequest};
 use defib_formats::sanitize;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow};
 use http_body_util::{BodyExt, Limited};

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::time::MonotonicTime;
 use serde::Serialize;

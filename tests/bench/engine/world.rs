@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::event::EngineEvent;
 use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::observation::{Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::saved::SavedState;
-use defib_engine::schedule::ProbeSchedule;
-use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::time::schedule::ProbeSchedule;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::ClusterModel;
 use defib_simulator::vip::VipMode;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use defib_config::{ClusterConfig, FallbackKubeconfig, KubernetesCredential};
 use defib_engine::observation::NodeName;
-use defib_engine::route::ApiRoute;
+use defib_engine::state::route::ApiRoute;
 use defib_formats::kubeconfig::MAX_BYTES;
 use defib_formats::sanitize::format_error_chain;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};

@@ -68,7 +68,7 @@ impl KubeconfigFixture {
             allowed_unproven: Vec::new(),
             snapshots: None,
             maintenance: Vec::new(),
-            thresholds: defib_engine::threshold::ThresholdOverrides::default(),
+            thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
             api_fallback: Some(ApiFallbackConfig { listen: None, max_connections: 1, kubeconfig: Some(kubeconfig) }),
             logs_dir: None,
             cluster_api: None,

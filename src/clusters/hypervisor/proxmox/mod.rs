@@ -26,8 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{HypervisorHost, UnknownCause, VirtualMachine, WorkerVm};
-use defib_engine::record::StepOutcome;
 use defib_system::awake_time::AwakeInstant;
 use defib_transport::ProbeError;
 use tokio::sync::Mutex as AsyncMutex;

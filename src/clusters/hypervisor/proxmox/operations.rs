@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use defib_engine::action::{PRIORITY_CPU_UNITS, VmLocation, VmOperation};
-use defib_engine::record::StepOutcome;
+use defib_engine::interface::record::StepOutcome;
 use defib_system::awake_time;
 use defib_transport::ProbeError;
 

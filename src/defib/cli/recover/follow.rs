@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use defib_engine::record::RunOutcome;
+use defib_engine::interface::record::RunOutcome;
 use defib_journal::{IntentOutcome, JournalReader, RecordBody};
 use defib_presentation::api::{EventRecordJson, OfferedPlanJson};
 use defib_presentation::report::line;

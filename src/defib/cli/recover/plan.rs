@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use defib_engine::action::ActionClass;
-use defib_engine::blocker::{BUDGET_GUARD, WHEN_CONDITION};
+use defib_engine::safety::blocker::{BUDGET_GUARD, WHEN_CONDITION};
 use defib_presentation::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, OfferedPlanJson, UnblockCategory, blocker_counts, distinct_blockers,
     is_inapplicable,
@@ -262,7 +262,7 @@ pub(super) async fn prompt_operator(question: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::status::ClusterStatus;
+    use defib_engine::interface::status::ClusterStatus;
     use defib_presentation::api::{StateContext, WatchedCluster, state};
 
     use super::*;
@@ -272,7 +272,7 @@ mod tests {
         let has_notice = |status: Option<&ClusterStatus>| {
             let frame = StateContext {
                 cluster: WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() },
-                mode: defib_engine::settings::OperatingMode::Act,
+                mode: defib_engine::interface::settings::OperatingMode::Act,
                 ..StateContext::default()
             };
             daemon_notices(&build_cluster_state(frame, status))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib_engine::finding::Severity;
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::UnixMs;
 use defib_journal::body::{ConditionChange, IncidentBody, OutcomeBody};
 use defib_journal::{NewRecord, RecordBody};

@@ -5,7 +5,7 @@
 //! the `identity` guard blocks.
 
 use defib_config::Config;
-use defib_engine::event::EngineEvent;
+use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOutcome, ProbeTarget};
 use defib_journal::successors::KnownMachine;
 use defib_journal::{JournalReader, successors};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::event::EngineEvent;
 use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeOutcome, ProbeTarget, UnknownCause};
 use defib_engine::time::ClockReading;
 use defib_journal::successors;
@@ -75,10 +75,10 @@ mod tests {
     use std::sync::Arc;
 
     use defib_config::{Config, ParsedConfig};
-    use defib_engine::command::{OperatorAction, OperatorCommand};
-    use defib_engine::event::StepPermit;
+    use defib_engine::interface::command::{OperatorAction, OperatorCommand};
+    use defib_engine::interface::event::StepPermit;
     use defib_engine::observation::{MachineIdentity, ProbeKind, ProbePath, VirtualMachine};
-    use defib_engine::route::ApiRoute;
+    use defib_engine::state::route::ApiRoute;
     use defib_presentation::hub::StatusHub;
     use defib_system::clock::Clock;
     use tokio::sync::mpsc;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::finding::FindingKey;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_journal::NewRecord;
 use defib_simulator::observer::{ModelEvent, ModelObserver};

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::{CHECK, only_speeds_up_apiserver, targets_apiserver_pod};
 use crate::action::Action;
-use crate::blocker::{Blocker, UnblockCondition};
 use crate::check::{CheckContext, back_off_remaining};
 use crate::diagnosis::apiserver::{hung, slow};
 use crate::observation::{ApiserverStatus, ExitCause, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::reason;
+use crate::safety::blocker::{Blocker, UnblockCondition};
 
 /// Faults that begin within this window are assumed to share a cause.
 pub(crate) const CORRELATION_WINDOW: Duration = Duration::from_secs(60);

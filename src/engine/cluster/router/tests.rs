@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::ledger::ActionLedger;
+use crate::interface::settings::ClusterSettings;
 use crate::observation::{ApiserverStatus, ProbeFailure, ProbePath, VipStatus};
-use crate::settings::ClusterSettings;
-use crate::store::ObservationStore;
+use crate::safety::ledger::ActionLedger;
+use crate::state::store::ObservationStore;
+use crate::state::view::FleetContext;
 use crate::time::{ClockReading, UnixMs};
-use crate::view::FleetContext;
 
 const CP1: &str = "cp1";
 const CP2: &str = "cp2";

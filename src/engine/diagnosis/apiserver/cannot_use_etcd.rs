@@ -2,15 +2,15 @@
 //!
 //! If most API servers are affected, that is `no-apiserver-ready`.
 
-use crate::apiserver_failures::ApiserverFailure;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::etcd_access::MIN_FAILURE_DURATION;
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::UnknownReason;
-use crate::view::ClusterView;
+use crate::state::apiserver_failures::ApiserverFailure;
+use crate::state::etcd_access::MIN_FAILURE_DURATION;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-cannot-use-etcd",

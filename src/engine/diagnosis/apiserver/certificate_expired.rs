@@ -1,13 +1,13 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{RENEW_ALL_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
 use crate::reason::reason;
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-expired",

@@ -5,15 +5,15 @@
 //! certificate counts too. The Talos API certificate, which Talos renews by itself, is covered by
 //! `talos-certificate-expiring`.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::observer::credential_expiring::describe_expiry;
 use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, ServerCertificate, TlsServer, renewal_margin};
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::UnixMs;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-expiring",

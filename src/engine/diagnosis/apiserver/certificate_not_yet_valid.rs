@@ -3,13 +3,13 @@
 //! The clock may be correct again by now (k0sproject/k0s 3732). It looks the same if defib's own clock is behind, so
 //! another certificate must be valid by that clock.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TlsFault};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-certificate-not-yet-valid",

@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{END_BACK_OFF, KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER, LeaderLeases, PodContainer, ProbeKind};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "controller-manager-down",

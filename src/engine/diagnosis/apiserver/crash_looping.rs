@@ -8,15 +8,15 @@
 //! down.
 
 use super::down::{describe_exit_cause, reports_own_cause};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{APISERVER, ProbeKind};
 use crate::reason::reason;
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-crash-looping",

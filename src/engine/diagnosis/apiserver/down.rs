@@ -1,13 +1,13 @@
 //! An API server whose process is proven absent.
 
-use crate::apiserver_failures::ApiserverFailure;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::machine::host_starved::cpu_starvation;
 use crate::diagnosis::without_talos::{APISERVER_LOG, END_BACK_OFF};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ExitCause, NodeName, PodStartProblem, ProbeFailure, ProbeKind};
-use crate::view::ClusterView;
+use crate::state::apiserver_failures::ApiserverFailure;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-down",

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use crate::apiserver_failures::ApiserverFailure;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::UnknownReason;
+use crate::state::apiserver_failures::ApiserverFailure;
+use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiservers-followed-node",

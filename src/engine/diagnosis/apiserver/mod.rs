@@ -23,7 +23,7 @@ pub(super) mod scheduler_down;
 pub(crate) mod slow;
 
 use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 /// Whether a ready API server responds at the VIP.
 pub(crate) fn is_vip_ready(view: &ClusterView<'_>) -> bool {

@@ -5,13 +5,13 @@
 //! for that reason, defib remembers its last report. API servers are also not ready after quorum returns, because their
 //! kubelets are in back-off. Those did not fail while etcd was serving, so they do not count here.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::etcd_access::has_failing_etcd_check;
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::UnknownReason;
-use crate::view::ClusterView;
+use crate::state::etcd_access::has_failing_etcd_check;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "no-apiserver-ready",

@@ -1,12 +1,12 @@
 //! An API server that runs, and reports that it is not ready.
 
 use super::down::reports_own_cause;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind};
 use crate::reason::UnknownReason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-not-ready",

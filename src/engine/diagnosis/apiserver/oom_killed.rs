@@ -7,14 +7,14 @@
 
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, etcd};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{APISERVER, ProbeKind};
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 /// The first next step for every memory shortage.
 pub(crate) const ADD_MEMORY_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}: `qm set {vm} --memory {mib}`, then `qm reboot {vm}`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.";

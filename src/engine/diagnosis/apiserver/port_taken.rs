@@ -3,11 +3,11 @@
 //! Usually that is the old API server, which keeps responding with its old settings (rancher/rke2 1962), so `/readyz`
 //! may show nothing.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, is_sole_apiserver_running};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-port-taken",

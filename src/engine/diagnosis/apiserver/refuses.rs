@@ -1,11 +1,11 @@
 //! An API server, or a proxy in front of it, that answers with an error: it is overloaded, it has no backend, or the
 //! request timed out. It does answer, so a restart would take away what still works.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeFailure, ProbeKind};
-use crate::view::{ClusterView, ProbeLookup};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-refuses",

@@ -3,13 +3,13 @@
 //! Raised from [`RAISED_FROM`], clear below [`CLEAR_BELOW`]. A second is the limit that Kubernetes sets itself for a
 //! request of one object (SIG Scalability, API call latency). A healthy server answers `/readyz` within milliseconds.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-slow",

@@ -1,13 +1,13 @@
 //! The certificates of etcd have expired. It serves clients that are connected, but no new connection. So API servers
 //! fail one after the other, at their next start at the latest. Whether etcd has quorum is unknown.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsServer};
 use crate::reason::reason;
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-certificate-expired",

@@ -3,14 +3,14 @@
 //!
 //! The node's certificates were reissued by another CA or were not renewed.
 
-use crate::apiserver_failures::ApiserverFailure;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, TlsFault};
 use crate::reason::UnknownReason;
-use crate::view::ClusterView;
+use crate::state::apiserver_failures::ApiserverFailure;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-certificate-refused",

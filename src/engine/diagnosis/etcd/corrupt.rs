@@ -3,13 +3,13 @@
 //! defib reads the alarm from the members' own `Status`. It never acts on it by itself, because an operator must say
 //! which data is right.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::REPLACE_MEMBER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-corrupt",

@@ -3,13 +3,13 @@
 //! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
 //! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
 use crate::reason::{UnknownReason, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-even-voters",

@@ -4,13 +4,13 @@
 //! [`SIZE_MIN`] MiB. Defragment one member at a time, the leader last, and never while another member is unhealthy:
 //! defragmentation blocks its member.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-fragmented",

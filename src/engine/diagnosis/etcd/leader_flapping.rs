@@ -4,15 +4,15 @@
 //! [`CLEAR_BELOW`]. defib counts by the raft term, which every election raises. (With pre-vote, the default, a member
 //! that is only cut off does not raise it.)
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::state::view::ClusterView;
+use crate::state::window::ELECTION_WINDOW;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
-use crate::window::ELECTION_WINDOW;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-leader-flapping",

@@ -4,13 +4,13 @@
 //! A learner serves no client, so the API server beside it cannot work.
 
 use super::voter_state::proven_absent;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{ETCD_LOG, ETCDCTL};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, TalosServices};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-learner-stuck",

@@ -8,13 +8,13 @@
 //! restart opens a port.
 
 use super::voter_state::{EtcdVoterState, voter_state};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-cut-off",

@@ -5,13 +5,13 @@
 //! service list then decides, if it was read since.
 
 use super::voter_state::{is_waiting, proven_absent};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, TalosServices};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-hung",

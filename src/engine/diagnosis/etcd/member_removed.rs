@@ -3,12 +3,12 @@
 //! A cluster management tool may remove a member during an upgrade (siderolabs/omni 750). Resetting one member to a
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::REPLACE_MEMBER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMember, EtcdMembers, ProbeFailure, ProbeKind, TalosServices};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-removed",

@@ -4,11 +4,11 @@
 //! Up to 1.13 Talos shows them on etcd's client port, from 1.14 on a port of their own, which `etcd-metrics` names in
 //! the configuration. If the configuration does not ask for metrics, this rule reports nothing.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-metrics-closed",

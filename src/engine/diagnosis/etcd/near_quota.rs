@@ -4,14 +4,14 @@
 //! (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
 
 use super::slow_disk::FSYNC_FROM;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMetrics, ProbeKind};
 use crate::reason::{UnknownReason, reason};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-near-quota",

@@ -3,13 +3,13 @@
 //! While etcd is dead most of the memory is free again, so only the kernel's log shows the cause. A large compaction or
 //! a list of everything can take gigabytes within seconds.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_STEP, assess_oom_kills};
 use crate::diagnosis::memory::ETCD;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleScope, Severity};
 use crate::observation::ProbeKind;
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-oom-killed",

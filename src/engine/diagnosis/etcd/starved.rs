@@ -5,14 +5,14 @@
 //! `etcd_network_peer_sent_failures_total` stays flat. etcd's own log says of the same: "leader failed to send out
 //! heartbeat on time; took too long, leader is overloaded likely from slow disk". Source: incident A of 2026-02.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::{UnknownReason, reason};
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-starved",

@@ -3,13 +3,13 @@
 //! A cluster of one member stops at that moment, for example if the new node names a wrong address (kubernetes/kubeadm
 //! 2275). A member gets its name when it first starts. So one without a name has no data.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-voter-never-started",

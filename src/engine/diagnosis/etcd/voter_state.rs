@@ -6,14 +6,14 @@
 //! about defib's access; the member may still serve other clients. But a machine that refuses every port runs nothing,
 //! as during boot, so its member counts as unresponsive.
 
-use crate::apiserver_failures::ApiserverFailure;
 use crate::diagnosis::apiserver::is_vip_ready;
 use crate::observation::{
     EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, ProbeFailure, ProbeKind, TalosServices, TimeoutStage,
     VirtualMachine,
 };
 use crate::reason::{UnknownReason, reason};
-use crate::view::{ClusterView, ProbeLookup};
+use crate::state::apiserver_failures::ApiserverFailure;
+use crate::state::view::{ClusterView, ProbeLookup};
 
 /// One voter's state with respect to quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 //! not be limited.
 
 use crate::observation::{GuestUsage, HostTask, HypervisorHost, VirtualMachine};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 /// The maximum number of guests named for their usage, and of tasks. One more guest is named for its CPU pressure.
 const MAX_NAMED: usize = 2;

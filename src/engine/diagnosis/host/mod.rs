@@ -27,7 +27,7 @@ pub(super) mod voters_share;
 use crate::finding::{FindingSubject, RuleVerdict};
 use crate::observation::{FromProbeData, ProbeKind, VirtualMachine, VmState};
 use crate::reason::{UnknownReason, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 const MIB: u64 = 1 << 20;
 

@@ -6,12 +6,12 @@
 use super::assess_with;
 use super::consumers::describe_swap_and_ksm;
 use super::headroom_low::incomplete_guest_list;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-overcommitted",

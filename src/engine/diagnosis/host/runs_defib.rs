@@ -3,11 +3,11 @@
 //! This is advice, and is reported once for the cluster, because the machines are healthy. But defib fails together
 //! with the host, and runs late while other guests use the host's CPU time.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{DefibLocation, HypervisorHost, ProbeKind};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-runs-defib",

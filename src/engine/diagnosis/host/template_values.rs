@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::consumers::top_limitable_guest;
 use crate::diagnosis::place::{self, PlaceholderValues};
 use crate::observation::{GuestUsage, HypervisorHost, NodeName};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 /// Returns the limitable guest that uses the most CPU on a node's host. If the host is no longer busy, returns the one
 /// that did.

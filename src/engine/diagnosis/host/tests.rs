@@ -2,14 +2,14 @@
 //! the next steps contain the values that defib knows.
 
 use crate::diagnosis::{self, TemplateVars};
-use crate::event::EngineEvent;
 use crate::fleet::{FleetEngine, FleetSettings};
+use crate::interface::event::EngineEvent;
+use crate::interface::saved::SavedState;
+use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     GuestUsage, HypervisorHost, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement,
     ProbeTarget, VirtualMachine,
 };
-use crate::saved::SavedState;
-use crate::settings::ClusterSettings;
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 fn now(at_ms: u64) -> ClockReading {

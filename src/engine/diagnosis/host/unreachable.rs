@@ -3,11 +3,11 @@
 //! If only the hypervisor API fails or rejects defib, the host's kernel still responds. The host is then not
 //! unreachable, but what the hypervisor would report is unknown.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-unreachable",

@@ -4,13 +4,13 @@
 //! This rule evaluates how much memory the VM was given. `machine-memory-short` evaluates how much of it is left.
 
 use super::{MIB, assess_with};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
 use crate::reason::{UnknownReason, reason};
-use crate::threshold::{Threshold, ThresholdUnit};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-memory-small",

@@ -4,14 +4,14 @@
 //! 46010). A crashed guest uses either no CPU or all of it.
 
 use super::assess_with;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::machine::host_starved::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-network-down",

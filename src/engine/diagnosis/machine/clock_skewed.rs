@@ -6,14 +6,14 @@
 
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, TalosMachine};
 use crate::reason::{UnknownReason, reason};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, MonotonicTime};
-use crate::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "clock-skewed",

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleScope, Severity};
 use crate::observation::{ProbeKind, StallKind};
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "clock-source-unstable",

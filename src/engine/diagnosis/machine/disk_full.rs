@@ -6,12 +6,12 @@
 //! empty disk.
 
 use super::disk_low;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{FilesystemUsage, ProbeKind};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-disk-full",

@@ -5,12 +5,12 @@
 //! Ignores pod volumes. This finding explains no other, because processes on the node can still write (see
 //! `machine-disk-full`).
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{FilesystemUsage, ProbeKind};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-disk-low",

@@ -4,13 +4,13 @@
 //! zero, because the reported boot time moves with the machine's clock. Source: incident A, whose operators asked for
 //! watchdogs; a watchdog reset should be visible.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosMachine};
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-flapping",

@@ -5,12 +5,12 @@
 //! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A of 2026-02, in
 //! which one node froze completely while its address still responded.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::reason;
-use crate::view::{ClusterView, ProbeLookup};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-frozen",

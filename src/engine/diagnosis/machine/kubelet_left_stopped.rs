@@ -1,17 +1,17 @@
 //! defib's connection ended during its own restart of a kubelet, and Talos left the kubelet stopped.
 //!
-//! `kubelet-down` reports the same a little sooner, without the reason. [`crate::repair`] starts the kubelet again.
+//! `kubelet-down` reports the same a little sooner, without the reason. [`crate::playbook::repair`] starts the kubelet again.
 
 use std::time::Duration;
 
 use crate::action::RestartableService;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::ledger::InterruptedRestart;
 use crate::observation::{NodeName, ProbeKind, TalosServices};
 use crate::reason::{UnknownReason, reason};
-use crate::view::ClusterView;
+use crate::safety::ledger::InterruptedRestart;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 /// Maximum delay between reserving a restart and the service stopping: defib writes the reservation and dials the
 /// machine, and their clocks may differ slightly. After a longer delay, the service is left to the operator.

@@ -4,7 +4,7 @@ use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosServices};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-unhealthy",

@@ -7,12 +7,12 @@
 //! relisting its containers (`PLEG is not healthy`), and longer than a typical image pull.
 
 use super::runtime_unhealthy::find_unhealthy_runtime;
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosService, TalosServices};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-wedged",

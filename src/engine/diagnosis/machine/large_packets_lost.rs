@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
-use crate::view::{ClusterView, ProbeLookup};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "large-packets-lost",

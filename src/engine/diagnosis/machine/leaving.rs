@@ -3,11 +3,11 @@
 //! The control plane's controller drains the node, removes its member from etcd, and deletes its machine
 //! (kubernetes-sigs/cluster-api, `controlplane/kubeadm`).
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineReplacement, ProbeKind};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-leaving",

@@ -4,13 +4,13 @@
 //! destinations in `machine.logging`. defib cannot read that setting, because the machine configuration contains
 //! secrets, so it listens for the log lines instead.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "logs-not-shipped",

@@ -3,14 +3,14 @@
 //! A kubelet that cannot reach the API becomes NotReady, too. That is an effect of another finding, so this one opens
 //! only after the node's API server and the VIP have worked for long enough for the kubelet to report.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::apiserver::node_leases_stopped::best_lease_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind, TalosServices};
 use crate::reason::UnknownReason;
+use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "node-not-ready",

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosMachine};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, MonotonicTime};
-use crate::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-rebooted",

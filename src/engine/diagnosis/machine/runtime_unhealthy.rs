@@ -7,12 +7,12 @@
 //! healthy at the next success (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine occasionally
 //! fails a check, so the finding opens after four consecutive failures and closes after two consecutive successes.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosService, TalosServices};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "runtime-unhealthy",

@@ -3,13 +3,13 @@
 //! Their own logs are empty then, and starting them does nothing. The service's last event says what it waits for, such
 //! as the right time. A service that has failed during the boot has a finding of its own.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::etcd::voter_state::refuses_all_ports;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, TalosServices};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-starting",

@@ -3,12 +3,12 @@
 //! That certificate is valid for 24 hours, and Talos renews it after 12 (Talos 1.13, `secrets/api.go`), so the limit is
 //! relative to its lifetime. No restart is advised: the cluster loses nothing, and a reboot would hide the reason.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::observer::credential_expiring::describe_expiry;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ServerCertificate, TlsServer};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talos-certificate-expiring",

@@ -1,11 +1,11 @@
 //! A machine whose Talos API no longer responds, while its other servers do. The cluster loses nothing, but defib
 //! cannot repair the node through Talos.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeFailure, ProbeKind};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talos-hung",

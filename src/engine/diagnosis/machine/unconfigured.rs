@@ -4,11 +4,11 @@
 //! reset, or if it finds its disk too late (siderolabs/talos 9927). defib does not query an untrusted server, so the
 //! first suggested step confirms the diagnosis.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeFailure, ProbeKind, TlsFault};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-unconfigured",

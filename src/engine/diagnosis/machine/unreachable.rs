@@ -1,11 +1,11 @@
 //! A machine that does not respond on any port, not even at the kernel level.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ProbeOutcome};
 use crate::reason::reason;
-use crate::view::{ClusterView, ProbeLookup};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-unreachable",

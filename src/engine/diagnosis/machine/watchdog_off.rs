@@ -4,12 +4,12 @@
 //! machine whose Talos has stopped. In incident A of 2026-02 a node was frozen for hours, and nobody could reach it.
 //! defib reads the resource `WatchdogTimerStatuses.runtime.talos.dev`, which exists only while Talos feeds a watchdog.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosMachine};
 use crate::reason::{UnknownReason, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "watchdog-off",

@@ -1,10 +1,10 @@
 //! defib cannot read Cluster API, or finds no Machine for a node. That blocks no repair, so the operator must be told.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeData, ProbeKind};
-use crate::view::{ClusterView, ProbeLookup};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::debounce::DebounceTiming;
 
 const PROBE_KIND: ProbeKind = ProbeKind::ClusterApi;
 

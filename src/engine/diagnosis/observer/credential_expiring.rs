@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind, renewal_margin};
 use crate::reason::{UnknownReason, reason};
-use crate::threshold::{Threshold, ThresholdUnit};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, UnixMs};
-use crate::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "credential-expiring",

@@ -1,12 +1,12 @@
 //! Servers that reject defib's client certificate: their CA changed, the certificate has expired by their clock, or a
 //! role was revoked. The servers run, but report nothing to defib.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "credentials-refused",

@@ -2,14 +2,14 @@
 //! node's VM is not found. Tokens expire and certificates are renewed between outages, and nothing else would report
 //! that before a repair fails.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{
     HypervisorHost, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause, VmPermissions,
 };
-use crate::probe_lookup::ProbeLookup;
-use crate::view::ClusterView;
+use crate::state::probe_lookup::ProbeLookup;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 const PROBE_KIND: ProbeKind = ProbeKind::HypervisorHost;
 

@@ -3,12 +3,12 @@
 //! Any response disproves that: from a network check address, or from a target of any cluster. An error response
 //! counts, too.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{Observation, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, UnknownCause};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-isolated",

@@ -3,12 +3,12 @@
 //! Raised when defib's timers lag by [`RAISED_FROM`], clear below [`CLEAR_BELOW`]. The limit is a third of the shortest
 //! deadline, 1.5 s. This finding explains no other.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-overloaded",

@@ -5,13 +5,13 @@
 //! permissions, because `/readyz` and `/livez` are public. Leaving permissions unused protects nobody; a certificate
 //! without them does.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ISSUE_CREDENTIALS;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind};
 use crate::reason::{UnknownReason, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "role-too-strong",

@@ -4,12 +4,12 @@
 //! Talos lets `os:operator` (and `os:admin`) restart services and machines; `os:reader` may see everything and change
 //! nothing. If no playbook is allowed, that is enough.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::{UnknownReason, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "role-too-weak",

@@ -3,11 +3,11 @@
 //! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Does not cover snapshots, which
 //! have their own findings.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 const PROBE_KIND: ProbeKind = ProbeKind::SafetyNets;
 

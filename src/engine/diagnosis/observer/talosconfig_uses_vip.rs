@@ -3,12 +3,12 @@
 //! Talos's own documentation warns of that: the VIP needs etcd, and Talos's API must work without it. defib connects to
 //! each machine directly, whatever the file says. People and scripts that use the same file do not.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::{UnknownReason, reason};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talosconfig-uses-vip",

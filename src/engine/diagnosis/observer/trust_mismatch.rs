@@ -8,13 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::servers::NodeServer;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, TlsFault};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "trust-mismatch",

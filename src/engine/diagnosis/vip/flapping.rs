@@ -4,13 +4,13 @@
 //! same way, and the VIP moves with an election. A repair that makes a node give up the VIP only adds a move, so
 //! `vip-settled` blocks it.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, MonotonicTime};
-use crate::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-flapping",

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
-use crate::view::{ClusterView, ProbeLookup};
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-hidden",

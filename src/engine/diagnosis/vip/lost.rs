@@ -1,12 +1,12 @@
 //! No API server responds at the VIP.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-lost",

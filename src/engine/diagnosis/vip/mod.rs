@@ -11,7 +11,7 @@ pub(super) mod split;
 use crate::finding::RuleVerdict;
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::reason;
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 /// Returns the verdict of a rule that counted too few VIP moves: clear only if defib can see which node holds the VIP.
 fn clear_if_holder_known(view: &ClusterView<'_>) -> RuleVerdict {

@@ -5,12 +5,12 @@
 //! Neither kube-vip nor Talos looks at the API server behind the VIP: a holder whose API server is in back-off keeps it
 //! for up to five minutes (seen on Talos 1.13.9).
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-on-sick-node",

@@ -1,13 +1,13 @@
 //! The server behind the VIP refuses requests: an overloaded API server, or a proxy without a backend. Some machine
 //! holds the VIP, so it is not lost.
 
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::apiserver::refuses::assess_readyz;
 use crate::diagnosis::without_talos::USE_NODE_ADDRESS;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ProbeTarget};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-refuses",

@@ -3,12 +3,12 @@
 //! If most nodes did, that is `node-leases-stopped`. Control-plane nodes have findings of their own.
 
 use super::{assess_workers, describe_common_traits, format_worker_list};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::apiserver::node_leases_stopped::best_lease_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "nodes-lost",

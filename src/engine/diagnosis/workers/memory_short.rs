@@ -4,14 +4,14 @@
 //! largest machine, too, so such a kill does not count.
 
 use super::{assess_workers, format_worker_list};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{OomKill, OomReport, OomScope, ProbeKind, WorkerMachine, WorkerNode, WorkerPool};
-use crate::store::memory::is_larger;
+use crate::state::store::memory::is_larger;
+use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
-use crate::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "workers-memory-short",

@@ -13,7 +13,7 @@ use super::memory::{self, MemoryAdvice};
 use super::place::{self, PlaceholderValues};
 use crate::finding::RuleVerdict;
 use crate::observation::{WorkerNode, WorkerPool};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
 
 /// How many workers the evidence names.
 const MAX_LISTED_WORKERS: usize = 5;

@@ -3,12 +3,12 @@
 //! Uses the limit of `host-starved`, which covers the control plane. Source: incident A.
 
 use super::{assess_workers, format_worker_list};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::machine::host_starved::PRESSURE_FROM;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "workers-starved",

@@ -4,11 +4,11 @@
 //! from inside leaves none either, so the host's own log decides.
 
 use super::{assess_workers, format_worker_list};
-use crate::debounce::DebounceTiming;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VmState, VmStopInitiator, WorkerNode};
-use crate::view::ClusterView;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "workers-vm-ended",

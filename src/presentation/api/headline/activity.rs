@@ -1,10 +1,10 @@
 //! Describes what defib is doing about a cluster, or why it does nothing.
 
 use defib_engine::action::ActionClass;
-use defib_engine::blocker::{AUTHORITY_GUARD, WHEN_CONDITION};
 use defib_engine::finding::Severity;
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::{ClusterStatus, RunStatus};
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::{ClusterStatus, RunStatus};
+use defib_engine::safety::blocker::{AUTHORITY_GUARD, WHEN_CONDITION};
 use defib_system::wall_clock;
 
 use crate::api::{

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact, RuleTag};
 use defib_engine::finding::{NodeLoss, Severity, StackLayer};
-use defib_engine::status::{ClusterStatus, OutagePeriod};
+use defib_engine::interface::status::{ClusterStatus, OutagePeriod};
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 

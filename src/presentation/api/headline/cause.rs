@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, map};
 use defib_engine::finding::{FindingKey, Severity};
+use defib_engine::interface::status::{ClusterStatus, Finding, UnknownCondition};
 use defib_engine::observation::ProbeRequirement;
 use defib_engine::reason::UnknownReason;
-use defib_engine::status::{ClusterStatus, Finding, UnknownCondition};
 use defib_engine::time::HumanDuration;
 
 use super::{finding_title, is_about_workers, ranked_risks};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis::{self, DiagnosisRule, NODE_NOT_READY, OutageImpact};
 use defib_engine::finding::{NodeLoss, Severity, StackLayer};
+use defib_engine::interface::status::{ClusterStatus, Finding, UnknownCondition};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::UnknownReason;
-use defib_engine::status::{ClusterStatus, Finding, UnknownCondition};
 
 use super::{finding_title, is_explained_by, ranked_risks};
 use crate::api::level::{self, HealthLevel};

@@ -2,7 +2,7 @@
 
 use defib_engine::diagnosis::{self, Component, TemplateVars};
 use defib_engine::finding::{FindingKey, Severity};
-use defib_engine::status::{ClusterStatus, Finding};
+use defib_engine::interface::status::{ClusterStatus, Finding};
 
 use super::activity::playbook_awaiting_recover;
 use crate::api::{HealthLevel, TextContext, blockers};

@@ -1,13 +1,13 @@
 //! Tests the headline with hand-built statuses.
 
-use defib_engine::blocker::{AUTHORITY_GUARD, Blocker, CheckResults, UnblockCondition};
 use defib_engine::finding::{FindingSubject, StackLayer};
+use defib_engine::interface::record::IncidentState;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnknownCondition};
 use defib_engine::observation::{ChangeKind, ClusterChange, ProbeKind};
-use defib_engine::proof::PlaybookProof;
 use defib_engine::reason::{ReasonMessage, UnknownReason};
-use defib_engine::record::IncidentState;
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnknownCondition};
+use defib_engine::safety::blocker::{AUTHORITY_GUARD, Blocker, CheckResults, UnblockCondition};
+use defib_engine::safety::proof::PlaybookProof;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::*;
@@ -318,7 +318,8 @@ fn repair_that_ended_outage_is_not_a_suspect_change() {
     let at = UnixMs(55_000);
     let text = "defib ran it".to_owned();
     let changes = [ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text }].into();
-    let outage = Some(defib_engine::status::OutagePeriod { started_at: UnixMs(0), ended_at: Some(UnixMs(60_000)) });
+    let outage =
+        Some(defib_engine::interface::status::OutagePeriod { started_at: UnixMs(0), ended_at: Some(UnixMs(60_000)) });
     let aftermath = headline_of(&ClusterStatus { changes, outage, ..incident_status(&["machine-unreachable cp3"]) });
     assert_eq!((aftermath.since_ms, aftermath.recent_changes), (Some(60_000), None));
 }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use defib_engine::action::ActionClass;
-use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::safety::maintenance::MaintenanceWindow;
 use defib_journal::NoticeEvent;
 use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa, tls_acceptor, write_file};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

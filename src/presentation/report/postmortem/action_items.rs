@@ -2,8 +2,8 @@
 
 use defib_engine::diagnosis;
 use defib_engine::finding::{FindingKey, Severity};
-use defib_engine::record::IncidentState;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::record::IncidentState;
+use defib_engine::interface::status::ClusterStatus;
 use defib_journal::{machines, restore};
 
 use super::{PostmortemBuilder, node_name, statement};

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::blocker::{BUDGET_GUARD, WHEN_CONDITION};
-use defib_engine::record::RunOutcome;
+use defib_engine::interface::record::RunOutcome;
+use defib_engine::safety::blocker::{BUDGET_GUARD, WHEN_CONDITION};
 use defib_journal::IntentOutcome;
 use defib_journal::body::BlockerBody;
 

@@ -1,6 +1,6 @@
 //! Unusual journals. `tests/cli/report.rs` tests the journals of whole outages.
 
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::settings::OperatingMode;
 use serde_json::{Value, json};
 
 use super::*;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::blocker::AUTHORITY_GUARD;
+use defib_engine::safety::blocker::AUTHORITY_GUARD;
 use defib_journal::body::BlockerBody;
 
 use super::statement;

@@ -1,7 +1,7 @@
 //! The limits of the screens: 30 lines for `check`, 24 for `status`, 80 columns, no cut word, and nothing shown twice.
 
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
 use serde_json::Value;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! The pause and resume forms, and shared form helpers. The forms work without JavaScript. Each carries the CSRF token
 //! and its own nonce. A read-only browser is shown how to log in.
 
-use defib_engine::pause::PauseKind;
+use defib_engine::safety::pause::PauseKind;
 use maud::{Markup, html};
 
 use super::{PageContext, components, placeholder, urls};

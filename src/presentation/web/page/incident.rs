@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::settings::OperatingMode;
 use maud::{Markup, html};
 
 use super::{ClusterTab, PageAge, components, details, layout, urls};

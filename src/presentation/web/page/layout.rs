@@ -1,6 +1,6 @@
 //! The layout shared by all pages: cluster navigation, mode and page age.
 
-use defib_engine::settings::OperatingMode;
+use defib_engine::interface::settings::OperatingMode;
 use defib_formats::sanitize;
 use defib_system::wall_clock;
 use maud::{DOCTYPE, Markup, html};

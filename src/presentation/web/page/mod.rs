@@ -33,8 +33,8 @@ mod urls;
 
 use std::time::Duration;
 
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_journal::{DailyUptime, RecordRow};
 pub(super) use findings::page as findings;

@@ -1,7 +1,7 @@
 //! The cause, and right below it the operator's steps with their commands. Then what defib is doing, or which playbook
 //! is closest to running and what blocks it.
 
-use defib_engine::route::VIP_HEALTHY_FOR;
+use defib_engine::state::route::VIP_HEALTHY_FOR;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 

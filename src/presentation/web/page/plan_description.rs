@@ -1,7 +1,7 @@
 //! Describes actions for an operator who must decide: each one's title, and whether it can be undone.
 
 use defib_engine::action::{self, ActionClass};
-use defib_engine::command::RecoveryPlan;
+use defib_engine::interface::command::RecoveryPlan;
 
 const NOTHING_TO_UNDO: &str = "There is nothing to undo: it changes no setting and no data.";
 const REBOOT_UNDO: &str = "No. The node is down until it has started again. Nothing on its disks is erased.";

@@ -2,9 +2,10 @@
 //! follow. All other playbooks are collapsed, with each check and its values.
 
 use defib_engine::action::ActionClass;
-use defib_engine::blocker::{self, UnblockCondition};
-use defib_engine::command::{RecoveryPlan, RecoveryPreview};
-use defib_engine::status::ClusterStatus;
+use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::safety::blocker;
+use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::time::MonotonicTime;
 use maud::{Markup, html};
 

@@ -2,16 +2,16 @@
 
 mod above_the_fold;
 
-use defib_engine::blocker::{Blocker, CheckResults, UnblockCondition};
 use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
 use defib_engine::incident::Incident;
-use defib_engine::ledger::LimitUsage;
+use defib_engine::interface::record::IncidentState;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnknownCondition};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
-use defib_engine::proof::PlaybookProof;
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
-use defib_engine::record::IncidentState;
-use defib_engine::settings::OperatingMode;
-use defib_engine::status::{Finding, PlaybookDecision, RunStatus, UnknownCondition};
+use defib_engine::safety::blocker::{Blocker, CheckResults, UnblockCondition};
+use defib_engine::safety::ledger::LimitUsage;
+use defib_engine::safety::proof::PlaybookProof;
 use defib_engine::time::{ClockReading, UnixMs};
 use defib_journal::RecordBody;
 use serde_json::json;
@@ -338,7 +338,7 @@ fn run_is_shown_while_in_progress() {
 
 #[test]
 fn shows_restore_commands_while_quorum_is_lost() {
-    use defib_engine::restoration::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
+    use defib_engine::incident::restoration::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
     let copy =
         |node: &str, source| EtcdDataCopy { node: node.into(), last_index: Some((1_200, UnixMs(NOW_MS))), source };
     let restoration = EtcdRestorePlan {
@@ -457,8 +457,8 @@ fn clusters_are_sorted_worst_first() {
 
 #[test]
 fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
-    let pause = defib_engine::pause::ClusterPause {
-        kind: defib_engine::pause::PauseKind::Command,
+    let pause = defib_engine::safety::pause::ClusterPause {
+        kind: defib_engine::safety::pause::PauseKind::Command,
         blocks_from: defib_engine::action::ActionClass::Harmless,
         by: "ann@ops <b>".to_owned(),
         reason: "host <i>maintenance</i>".to_owned(),
@@ -476,7 +476,7 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
 
 #[test]
 fn recovery_page_offers_only_unblocked_plans() {
-    use defib_engine::command::{RecoveryPlan, RecoveryPreview};
+    use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
     let plan = |node: &str, blocked_by: Option<(&'static str, UnblockCondition)>| RecoveryPlan {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
@@ -581,7 +581,7 @@ fn vip_is_shown_under_its_holder() {
 
 #[test]
 fn direct_route_shows_node_and_start() {
-    use defib_engine::route::ApiRoute;
+    use defib_engine::state::route::ApiRoute;
     let since = Some(UnixMs(NOW_MS - 60_000));
     let direct = ApiRoute { direct: true, direct_since: since, ready: vec!["cp2".to_owned()], suspect: Vec::new() };
     let text =
@@ -613,8 +613,8 @@ fn activity_text_reflects_blockers() {
 
 #[test]
 fn live_sections_are_stable_and_contain_no_token() {
-    let pause = defib_engine::pause::ClusterPause {
-        kind: defib_engine::pause::PauseKind::Command,
+    let pause = defib_engine::safety::pause::ClusterPause {
+        kind: defib_engine::safety::pause::PauseKind::Command,
         blocks_from: defib_engine::action::ActionClass::Harmless,
         by: "ann@ops".to_owned(),
         reason: "racks".to_owned(),

@@ -1,8 +1,8 @@
 //! Tests what comes first on a page: the cause and the steps, the outlook of a healthy cluster, the recommended action.
 
 use defib_engine::action::ActionClass;
-use defib_engine::command::{RecoveryPlan, RecoveryPreview};
-use defib_engine::status::NodeMetrics;
+use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
+use defib_engine::interface::status::NodeMetrics;
 
 use super::super::super::archive::DAY_MS;
 use super::*;

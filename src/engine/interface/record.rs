@@ -8,8 +8,8 @@ use std::fmt;
 use crate::action::{Action, ActionClass};
 use crate::finding::FindingKey;
 use crate::observation::{ClusterChange, ClusterId, NodeName};
-use crate::regression::Regression;
-use crate::route::ApiRoute;
+use crate::safety::regression::Regression;
+use crate::state::route::ApiRoute;
 use crate::time::UnixMs;
 
 /// An event that is written to the journal and shown to operators.

@@ -12,10 +12,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::diagnosis::etcd::voter_state;
-use crate::membership::MemberReport;
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
+use crate::state::membership::MemberReport;
+use crate::state::view::ClusterView;
 use crate::time::{HumanDuration, UnixMs};
-use crate::view::ClusterView;
 
 /// Which copy of etcd's data an operator should restore.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::FindingKey;
-use crate::ledger::{PlaybookAck, Reservation, TimestampedRow};
+use crate::interface::record::UnresolvedFindings;
 use crate::observation::ClusterId;
-use crate::pause::ClusterPause;
-use crate::record::UnresolvedFindings;
-use crate::regression::Regression;
-use crate::route::ApiRoute;
+use crate::safety::ledger::{PlaybookAck, Reservation, TimestampedRow};
+use crate::safety::pause::ClusterPause;
+use crate::safety::regression::Regression;
+use crate::state::route::ApiRoute;
 
 /// The state that an earlier process left in the journal.
 #[derive(Clone, Debug, Default)]

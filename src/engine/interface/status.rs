@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::blocker::{AUTHORITY_GUARD, Blocker, CheckResults};
 use crate::finding::{FindingKey, FindingSubject, NodeLoss, Severity, StackLayer};
 use crate::incident::Incident;
-use crate::ledger::LimitUsage;
+use crate::incident::restoration::EtcdRestorePlan;
+use crate::interface::settings::OperatingMode;
 use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
-use crate::pause::ClusterPause;
-use crate::proof::PlaybookProof;
 use crate::reason::UnknownReason;
-use crate::regression::Regression;
-use crate::restoration::EtcdRestorePlan;
-use crate::route::ApiRoute;
-use crate::settings::OperatingMode;
+use crate::safety::blocker::{AUTHORITY_GUARD, Blocker, CheckResults};
+use crate::safety::ledger::LimitUsage;
+use crate::safety::pause::ClusterPause;
+use crate::safety::proof::PlaybookProof;
+use crate::safety::regression::Regression;
+use crate::state::route::ApiRoute;
+use crate::state::view::UnreadableCredential;
 use crate::time::{ClockReading, HumanDuration, UnixMs};
-use crate::view::UnreadableCredential;
 
 /// A snapshot of one cluster's state.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::action::Action;
-use crate::command::{CommandReply, OperatorCommand};
+use crate::interface::command::{CommandReply, OperatorCommand};
+use crate::interface::record::{JournalBatch, StepId, StepOutcome};
 use crate::observation::{ClusterId, NodeName, Observation, ProbeKind, ProbeTarget};
-use crate::record::{JournalBatch, StepId, StepOutcome};
-use crate::route::ApiRoute;
+use crate::state::route::ApiRoute;
 use crate::time::MonotonicTime;
 
 /// Something that happened outside the engine.

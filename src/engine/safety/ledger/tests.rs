@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::action::{Action, RebootMode, RestartableService};
-use crate::limit::PlaybookLimits;
 use crate::playbook::{Playbook, PlaybookTrigger, Verification};
-use crate::proof::PlaybookProof;
+use crate::safety::limit::PlaybookLimits;
+use crate::safety::proof::PlaybookProof;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

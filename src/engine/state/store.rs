@@ -12,18 +12,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::changes::ChangeTracker;
-use crate::apiserver_exits::ApiserverExits;
-use crate::apiserver_failures::ApiserverFailures;
-use crate::etcd_access::EtcdAccessFailures;
-use crate::member_liveness::MemberLivenessTracker;
-use crate::membership::EtcdMembership;
 use crate::observation::{
     APISERVER, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData, ProbeKind,
     ProbeOutcome, ProbeTarget, VmState, VmStopInitiator,
 };
-use crate::pod_start_failures::PodStartFailures;
+use crate::state::apiserver_exits::ApiserverExits;
+use crate::state::apiserver_failures::ApiserverFailures;
+use crate::state::etcd_access::EtcdAccessFailures;
+use crate::state::member_liveness::MemberLivenessTracker;
+use crate::state::membership::EtcdMembership;
+use crate::state::pod_start_failures::PodStartFailures;
+use crate::state::window::{CLOCK_JUMP, SampleWindows};
 use crate::time::{ClockReading, MonotonicTime};
-use crate::window::{CLOCK_JUMP, SampleWindows};
 
 /// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is
 /// down.

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::etcd_access::is_etcd_check;
 use crate::observation::{NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause};
+use crate::state::etcd_access::is_etcd_check;
 use crate::time::MonotonicTime;
 
 /// A starting API server is not ready for some seconds. One that still fails a check after this time is stuck.

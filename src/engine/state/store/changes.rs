@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::action::Action;
+use crate::interface::record::JournalRecord;
 use crate::observation::{
     ChangeKind, ClusterChange, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation, ProbeData,
     ProbeOutcome, StartedHostTask,
 };
-use crate::record::JournalRecord;
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 const MAX_CHANGES: usize = 64;

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::debounce::Debouncer;
+use crate::time::debounce::Debouncer;
 use crate::time::{HumanDuration, MonotonicTime};
 
 /// Flaps are counted over this time.
@@ -105,7 +105,7 @@ impl RecurrenceTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::debounce::{DebounceSignal, DebounceTiming};
+    use crate::time::debounce::{DebounceSignal, DebounceTiming};
 
     #[test]
     fn third_short_flap_opens_and_lasting_flap_is_not_counted() {

@@ -1,8 +1,8 @@
 //! Tests which changes are detected from sequences of probe results.
 
 use super::*;
+use crate::interface::record::{StepId, StepOutcome};
 use crate::observation::{EtcdStatus, KernelLog, ProbeKind, ProbePath, ProbeTarget, TalosServices};
-use crate::record::{StepId, StepOutcome};
 
 const DAY_S: u64 = 86_400;
 

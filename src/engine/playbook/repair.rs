@@ -13,16 +13,16 @@
 use std::time::Duration;
 
 use crate::action::Action;
-use crate::blocker::{Blocker, UnblockCondition};
 use crate::check::undisturbed::STAGE_RUNNING;
 use crate::check::{CheckContext, SafetyCheck};
 use crate::diagnosis::machine::kubelet_left_stopped;
-use crate::ledger::{InterruptedRestart, LONGEST_WINDOW, REPAIR_PREFIX};
-use crate::limit::{PlaybookLimits, RateLimit};
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
-use crate::proof::PlaybookProof;
 use crate::reason::{ReasonMessage, reason};
+use crate::safety::blocker::{Blocker, UnblockCondition};
+use crate::safety::ledger::{InterruptedRestart, LONGEST_WINDOW, REPAIR_PREFIX};
+use crate::safety::limit::{PlaybookLimits, RateLimit};
+use crate::safety::proof::PlaybookProof;
 
 /// After this time defib no longer starts the service, because somebody may rely on it being stopped.
 const MAX_RESTART_AGE: Duration = Duration::from_secs(15 * 60);
@@ -155,14 +155,14 @@ mod tests {
     use crate::action::{ActionClass, RestartableService};
     use crate::check::GuardSet;
     use crate::diagnosis::machine::kubelet_left_stopped::find_interrupted_restart;
-    use crate::ledger::{ActionLedger, Reservation, RunEffect, UnconfirmedRestart};
+    use crate::interface::settings::{ClusterSettings, OperatingMode};
     use crate::observation::{
         Observation, ProbeData, ProbeOutcome, ProbePath, TalosMachine, TalosService, TalosServices,
     };
-    use crate::settings::{ClusterSettings, OperatingMode};
-    use crate::store::ObservationStore;
+    use crate::safety::ledger::{ActionLedger, Reservation, RunEffect, UnconfirmedRestart};
+    use crate::state::store::ObservationStore;
+    use crate::state::view::{ClusterView, FleetContext};
     use crate::time::{ClockReading, MonotonicTime, UnixMs};
-    use crate::view::{ClusterView, FleetContext};
 
     const PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::TalosServices, ProbeKind::TalosMachine];
     const NOW: ClockReading = ClockReading { mono: MonotonicTime(100_000_000), wall: UnixMs(900_000_000) };

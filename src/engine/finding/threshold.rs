@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::debounce::DebounceTiming;
 use crate::time::HumanDuration;
+use crate::time::debounce::DebounceTiming;
 
 /// One threshold of one finding.
 #[derive(Debug)]

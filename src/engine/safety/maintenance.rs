@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::action::ActionClass;
-use crate::blocker::UnblockCondition;
-use crate::pause::{ClusterPause, PauseKind};
+use crate::safety::blocker::UnblockCondition;
+use crate::safety::pause::{ClusterPause, PauseKind};
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 const DAY_MS: i64 = 24 * 3_600 * 1_000;

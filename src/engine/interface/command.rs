@@ -8,10 +8,10 @@
 use std::time::Duration;
 
 use crate::action::ActionClass;
-use crate::blocker::CheckResults;
 use crate::finding::FindingKey;
 use crate::observation::{ClusterId, NodeName};
-use crate::proof::PlaybookProof;
+use crate::safety::blocker::CheckResults;
+use crate::safety::proof::PlaybookProof;
 use crate::time::MonotonicTime;
 
 /// A reason or an operator's name is truncated to this many bytes.
@@ -35,7 +35,7 @@ pub enum OperatorAction {
         cluster: Option<ClusterId>,
         /// Required.
         reason: String,
-        /// More than zero, at most [`crate::pause::MAX_PAUSE`].
+        /// More than zero, at most [`crate::safety::pause::MAX_PAUSE`].
         for_: Duration,
     },
     /// Ends a pause.

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::maintenance::MaintenanceWindow;
+use crate::finding::threshold::ThresholdOverrides;
 use crate::observation::{NodeName, ProbeKind};
-use crate::threshold::ThresholdOverrides;
+use crate::safety::maintenance::MaintenanceWindow;
 
 /// Whether defib may act.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

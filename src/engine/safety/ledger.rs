@@ -16,10 +16,10 @@ pub use cpu_share::is_permanent;
 
 use crate::action::{Action, ActionClass, RestartableService};
 use crate::finding::FindingSubject;
-use crate::limit::{DisruptionLimits, PlaybookLimits, RateLimit};
+use crate::interface::record::{RunOutcome, StepOutcome};
 use crate::observation::{ClusterId, NodeName};
 use crate::reason::{ReasonMessage, reason};
-use crate::record::{RunOutcome, StepOutcome};
+use crate::safety::limit::{DisruptionLimits, PlaybookLimits, RateLimit};
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 /// One reserved step that may cause harm.

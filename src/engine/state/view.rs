@@ -11,21 +11,21 @@ use std::fmt;
 use std::time::Duration;
 
 pub use self::vip::UnexpectedVipServer;
-use crate::ledger::{ActionLedger, WindowUsage};
-use crate::limit::DisruptionLimits;
+use crate::finding::threshold::Threshold;
+use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
     EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelStall, KubeletLog, NodeName, Observation,
     OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, SnapshotStatus,
     TalosMachine, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
-pub use crate::probe_lookup::ProbeLookup;
 use crate::reason::{UnknownReason, reason};
-use crate::settings::ClusterSettings;
-use crate::store::{ApiserverPodState, ObservationStore};
-use crate::threshold::Threshold;
+use crate::safety::ledger::{ActionLedger, WindowUsage};
+use crate::safety::limit::DisruptionLimits;
+pub use crate::state::probe_lookup::ProbeLookup;
+use crate::state::store::{ApiserverPodState, ObservationStore};
+use crate::state::window::EtcdWindow;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
-use crate::window::EtcdWindow;
 
 /// A kubelet in back-off logs this at every sync: every 14 s up to 1.34, and every 60 to 90 s from 1.35 on. If it has
 /// not logged it for this long, the back-off is over.

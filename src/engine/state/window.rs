@@ -14,7 +14,7 @@ use crate::observation::{
     PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, SCHEDULER, TalosMachine,
     VipStatus, VirtualMachine, VmState,
 };
-use crate::quantile::histogram_quantile;
+use crate::state::quantile::histogram_quantile;
 use crate::time::MonotonicTime;
 
 /// How far a window reaches back: long enough for a few hundred syncs of an idle etcd, short enough to show a recovery

@@ -1,0 +1,8 @@
+//! The types that cross the engine's boundary: its inputs, its outputs, and the state that survives a restart.
+
+pub mod command;
+pub mod event;
+pub mod record;
+pub mod saved;
+pub mod settings;
+pub mod status;
