@@ -1,14 +1,9 @@
 //! Tests notifications with a real daemon: across kills, despite hanging receivers, and through a real Alertmanager.
 
-#[path = "notify/access.rs"]
 mod access;
-#[path = "notify/chats.rs"]
 mod chats;
-#[path = "notify/rename.rs"]
 mod rename;
-#[path = "notify/seen.rs"]
 mod seen;
-#[path = "notify/services.rs"]
 mod services;
 
 use std::collections::{BTreeMap, BTreeSet};

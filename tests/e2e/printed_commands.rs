@@ -1,4 +1,4 @@
-//! Runs the rules' suggested read-only commands in a shell on a real cluster. `tests/commands.rs` checks all commands.
+//! Runs the rules' suggested read-only commands in a shell on a real cluster. `tests/commands/main.rs` checks all commands.
 
 use std::collections::BTreeSet;
 use std::path::Path;

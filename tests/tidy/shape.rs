@@ -17,9 +17,9 @@ const KNOWN_LONG_FUNCTIONS: &[(&str, &str)] = &[
     ("src/engine/check/quorum.rs", "judge"),
     ("src/engine/cluster/recover.rs", "advance"),
     ("src/simulator/world.rs", "perform"),
-    ("tests/scenarios/runner.rs", "new"),
-    ("tests/scenarios/node.rs", "facts"),
-    ("tests/scenarios/node.rs", "set"),
+    ("tests/scenarios/src/runner.rs", "new"),
+    ("tests/scenarios/src/node.rs", "facts"),
+    ("tests/scenarios/src/node.rs", "set"),
 ];
 
 /// Returns the lines that are too wide. Exempts code lines with a string literal and table rows, which cannot be

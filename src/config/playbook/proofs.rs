@@ -1,5 +1,5 @@
 //! The built-in playbooks that have repaired their finding on real components, each with the test that showed it.
-//! `tests/tidy.rs` checks that each test exists.
+//! `tests/tidy/main.rs` checks that each test exists.
 //!
 //! Scenarios and the simulated cluster do not count as proof: in 6 of 45 outages that people reported, a playbook that
 //! passed every scenario did something wrong. A proof applies to a playbook's content, not its name: a modified

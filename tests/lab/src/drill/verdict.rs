@@ -335,5 +335,4 @@ fn to_signed(at: UnixMs) -> i64 {
 }
 
 #[cfg(test)]
-#[path = "judge_tests.rs"]
 mod tests;

@@ -5,7 +5,7 @@ use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use defib_simulator::node::{NodeFaults, ProcessState, SimulatedNode};
 
-use crate::beneath::VmInvariantState;
+use crate::vm_invariants::VmInvariantState;
 
 /// A node's state just before a step, so that the step's immediate effects are not counted against it.
 pub(crate) struct NodeHistory {

@@ -5,13 +5,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
-#[path = "commands/listed.rs"]
 mod listed;
-#[path = "commands/printed.rs"]
 mod printed;
-#[path = "commands/room.rs"]
 mod room;
-#[path = "commands/shell.rs"]
 mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};

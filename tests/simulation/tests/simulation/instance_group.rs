@@ -12,7 +12,7 @@ use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 
 use crate::invariants::InvariantViolation;
-use crate::play::{SimulatedDaemon, TraceEntry};
+use crate::simulated_daemon::{SimulatedDaemon, TraceEntry};
 
 /// The instances, and which of them holds the model.
 pub(crate) struct InstanceGroup {

@@ -10,8 +10,8 @@ use defib_engine::time::MonotonicTime;
 use serde_json::{Value, json};
 
 use crate::invariants::{INVARIANTS, InvariantViolation};
-use crate::play::TraceEntry;
-use crate::single::SingleFault;
+use crate::simulated_daemon::TraceEntry;
+use crate::single_fault::SingleFault;
 
 /// Limits the printed violations. The totals count all of them.
 const MAX_PRINTED: usize = 20;

@@ -15,7 +15,7 @@ use defib_simulator::vip::VipMode;
 use defib_simulator::{ClusterModel, world};
 use libtest_mimic::Failed;
 
-use crate::play::SimulatedDaemon;
+use crate::simulated_daemon::SimulatedDaemon;
 
 /// When the fault is injected. defib has its first rates by then.
 const INJECT_AT_SECS: u64 = 90;
@@ -89,7 +89,7 @@ pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
     }
     let row = format!("| simulation: one planted fault | {runs} | {correct} |");
     println!("{row}");
-    match include_str!("../../docs/diagnosis.md").contains(&row) {
+    match include_str!("../../../../docs/diagnosis.md").contains(&row) {
         true => Ok(()),
         false => Err("docs/diagnosis.md shows other figures".into()),
     }

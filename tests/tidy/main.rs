@@ -6,27 +6,16 @@
 //! checks of other pages, and `tests/tidy/wrap.rs` the Markdown line width. Every rule is also tested against a
 //! violation, to show that it can fail.
 
-#[path = "tidy/alerts.rs"]
 mod alerts;
-#[path = "tidy/causes.rs"]
 mod causes;
-#[path = "tidy/keys.rs"]
 mod keys;
-#[path = "tidy/openapi.rs"]
 mod openapi;
-#[path = "tidy/pages.rs"]
 mod pages;
-#[path = "tidy/reference.rs"]
 mod reference;
-#[path = "tidy/said.rs"]
 mod said;
-#[path = "tidy/shape.rs"]
 mod shape;
-#[path = "tidy/stored_keys.rs"]
 mod stored_keys;
-#[path = "tidy/walls.rs"]
 mod walls;
-#[path = "tidy/wrap.rs"]
 mod wrap;
 
 use std::path::{Path, PathBuf};
@@ -86,7 +75,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         walls::only_daemon_and_cli_compose,
-        ("src/presentation/web/mod.rs", "use crate::driver::Driver;"),
+        ("src/presentation/web.rs", "use crate::driver::Driver;"),
         ("src/defib/daemon.rs", "use crate::driver::Driver;"),
     ),
     (
@@ -97,7 +86,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (
         walls::guards_are_never_disabled,
         ("src/defib/compose.rs", "guards: Guards::all_but(\"quorum\"),"),
-        ("tests/simulation/simulation.rs", "Guards::all_but(name)"),
+        ("tests/simulation/tests/simulation/main.rs", "Guards::all_but(name)"),
     ),
     (
         walls::file_modes_are_explicit,
@@ -245,7 +234,9 @@ fn every_safety_claim_links_to_an_existing_test() -> Result<(), String> {
     assert!(claims.len() >= 9, "only {} claims were found", claims.len());
     let problems: Vec<String> = claims.iter().flat_map(|claim| claim_link_problems(claim)).collect();
     assert!(problems.is_empty(), "docs/safety.md:\n{}", problems.join("\n"));
-    for bad in ["1. Bold", "1. Gone\n[x](../tests/gone.txt)", "1. Renamed\n[`no_such_test_name`](../tests/crash.rs)"] {
+    for bad in
+        ["1. Bold", "1. Gone\n[x](../tests/gone.txt)", "1. Renamed\n[`no_such_test_name`](../tests/crash/main.rs)"]
+    {
         assert_eq!(claim_link_problems(bad).len(), 1, "{bad:?} passes");
     }
     Ok(())

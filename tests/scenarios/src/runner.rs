@@ -3,13 +3,9 @@
 //! It follows the engine's contract like the real driver: after every event it polls until nothing is ready, it
 //! acknowledges every batch in order, and it reports every step's result. It uses no threads, sockets or randomness.
 
-#[path = "commands.rs"]
 mod commands;
-#[path = "reload.rs"]
 mod reload;
-#[path = "screen.rs"]
 mod screen;
-#[path = "setup.rs"]
 mod setup;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

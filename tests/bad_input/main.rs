@@ -7,9 +7,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stderr, reason = "the seed is said")]
 
-#[path = "bad_input/good.rs"]
 mod good;
-#[path = "bad_input/targets.rs"]
 mod targets;
 
 use std::alloc::System;

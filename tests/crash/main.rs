@@ -8,9 +8,7 @@
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stdout, reason = "a child tells its parent what it found")]
 
-#[path = "crash/boundaries.rs"]
 mod boundaries;
-#[path = "crash/kills.rs"]
 mod kills;
 
 use std::io::Write;

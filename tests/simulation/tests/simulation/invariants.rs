@@ -15,10 +15,10 @@ use defib_simulator::ClusterModel;
 use defib_simulator::node::{ProcessState, SimulatedNode};
 use defib_simulator::world::SimulatedStep;
 
-use crate::beneath::raises_cpu_share;
+use crate::harm_baseline::HarmBaseline;
 use crate::node_history::NodeHistory;
-use crate::play::TraceEntry;
-use crate::stake::HarmBaseline;
+use crate::simulated_daemon::TraceEntry;
+use crate::vm_invariants::raises_cpu_share;
 
 /// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
 pub(crate) const DETECTION_LAG: Duration = Duration::from_secs(12);

@@ -12,17 +12,17 @@
 
 #![expect(clippy::print_stdout, reason = "the verdict of a test")]
 
-mod beneath;
 mod cases;
-mod chance;
-mod company;
+mod harm_baseline;
+mod instance_group;
 mod invariants;
 mod node_history;
-mod play;
-mod roots;
-mod single;
-mod stake;
+mod root_causes;
+mod script;
+mod simulated_daemon;
+mod single_fault;
 mod tally;
+mod vm_invariants;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,19 +32,19 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use chance::SimulationScript;
-use company::InstanceGroup;
 use defib_engine::check::{GUARDS, GuardSet};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
+use instance_group::InstanceGroup;
 use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
+use script::SimulationScript;
 use serde_json::json;
 use tally::SimulationStats;
 
-use crate::play::{CrashPoint, SimulatedDaemon, TraceEntry};
+use crate::simulated_daemon::{CrashPoint, SimulatedDaemon, TraceEntry};
 
 /// An operator restarts a kubelet that has been left stopped for this long.
 const OPERATOR_DELAY_SECS: u64 = 600;

@@ -16,8 +16,8 @@ use defib_simulator::rng::SplitMix64;
 use defib_simulator::vip::VipMode;
 use defib_simulator::{ClusterModel, world};
 
-use crate::play::{CrashPoint, CrashWrite, JournalBehavior, SimulatedDaemon, WriteSide};
-use crate::single::SingleFault;
+use crate::simulated_daemon::{CrashPoint, CrashWrite, JournalBehavior, SimulatedDaemon, WriteSide};
+use crate::single_fault::SingleFault;
 
 /// The uneventful period at the start: a pod counts as settled after five minutes.
 const QUIET_SECS: u64 = 330;
@@ -29,13 +29,13 @@ const CLOSE_SECS: u64 = 120;
 
 /// Playbooks without delays or preconditions.
 const RECKLESS_PLAYBOOKS: &[(&str, &str)] = &[
-    ("kubelet-at-once", include_str!("reckless/kubelet-at-once.yaml")),
-    ("start-at-once", include_str!("reckless/start-at-once.yaml")),
-    ("restart-short", include_str!("reckless/restart-short.yaml")),
-    ("restart-unready", include_str!("reckless/restart-unready.yaml")),
-    ("reboot-hung", include_str!("reckless/reboot-hung.yaml")),
-    ("reboot-etcd", include_str!("reckless/reboot-etcd.yaml")),
-    ("reboot-dead-etcd", include_str!("reckless/reboot-dead-etcd.yaml")),
+    ("kubelet-at-once", include_str!("../../reckless/kubelet-at-once.yaml")),
+    ("start-at-once", include_str!("../../reckless/start-at-once.yaml")),
+    ("restart-short", include_str!("../../reckless/restart-short.yaml")),
+    ("restart-unready", include_str!("../../reckless/restart-unready.yaml")),
+    ("reboot-hung", include_str!("../../reckless/reboot-hung.yaml")),
+    ("reboot-etcd", include_str!("../../reckless/reboot-etcd.yaml")),
+    ("reboot-dead-etcd", include_str!("../../reckless/reboot-dead-etcd.yaml")),
 ];
 
 /// A scheduled event of a simulation.

@@ -11,7 +11,7 @@ use defib_engine::check::{GUARDS, GuardSet};
 use defib_journal::recording::Recording;
 use libtest_mimic::{Failed, Trial};
 
-use crate::play::{CrashPoint, CrashWrite, WriteSide};
+use crate::simulated_daemon::{CrashPoint, CrashWrite, WriteSide};
 use crate::tally::SimulationStats;
 use crate::{
     MAX_GUARD_SEARCH_SEEDS, first_violation, play, report_guard_result, run_parallel, run_seed_recorded,
@@ -102,7 +102,7 @@ pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
         Trial::test("seeds::chosen", move || check_seeds(&[], chosen)),
         Trial::test("crash::a_restart_that_lost_its_caller_is_made_good", check_interrupted_restart_is_repaired),
         Trial::test("replay::recordings_tell_the_same", check_recordings_replay),
-        Trial::test("roots::name_the_planted_fault", crate::roots::check_root_cause_accuracy),
+        Trial::test("roots::name_the_planted_fault", crate::root_causes::check_root_cause_accuracy),
     ];
     cases.extend(CRASH_SEEDS.map(|seed| {
         let name = format!("crash::any_write_may_be_the_last_of_seed_{seed}");

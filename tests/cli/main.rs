@@ -13,49 +13,27 @@ use std::time::{Duration, Instant};
 use defib_harness::{has_root, nightly_time_limit, reserve_port};
 use serde_json::Value;
 
-#[path = "cli/answers.rs"]
 mod answers;
-#[path = "cli/api.rs"]
 mod api;
-#[path = "cli/certificates.rs"]
 mod certificates;
-#[path = "cli/config.rs"]
 mod config;
-#[path = "cli/doors.rs"]
 mod doors;
-#[path = "cli/fake_apiserver.rs"]
 mod fake_apiserver;
-#[path = "cli/first.rs"]
 mod first;
-#[path = "cli/journal.rs"]
 mod journal;
-#[path = "cli/logs.rs"]
 mod logs;
-#[path = "cli/nets.rs"]
 mod nets;
-#[path = "cli/notify.rs"]
 mod notify;
-#[path = "cli/outage.rs"]
 mod outage;
-#[path = "cli/prometheus.rs"]
 mod prometheus;
-#[path = "cli/proxmox.rs"]
 mod proxmox;
-#[path = "cli/recover.rs"]
 mod recover;
-#[path = "cli/rehearse.rs"]
 mod rehearse;
-#[path = "cli/reload.rs"]
 mod reload;
-#[path = "cli/replay.rs"]
 mod replay;
-#[path = "cli/report.rs"]
 mod report;
-#[path = "cli/surface.rs"]
 mod surface;
-#[path = "cli/top.rs"]
 mod top;
-#[path = "cli/wait.rs"]
 mod wait;
 
 const DEFIB_BIN: &str = env!("CARGO_BIN_EXE_defib");
