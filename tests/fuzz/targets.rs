@@ -1,1 +1,356 @@
-../bad_input/targets.rs
+//! Fuzz targets for every input from operators, files or the network. Each asserts what must hold for any input: no
+//! panic, a result within the documented bounds, and an error with a location.
+//!
+//! Shared by `tests/bad_input/main.rs`, which mutates valid input in every test run, and `tests/fuzz`, which runs for as
+//! long as it is allowed to.
+
+use std::io::{BufReader, Write};
+use std::path::Path;
+use std::sync::LazyLock;
+
+use defib::compose;
+use defib::daemon::replay;
+use defib_clusters::client::talos;
+use defib_clusters::client::talos::CredentialError;
+use defib_clusters::hypervisor::proxmox::api::{
+    ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxVmConfig,
+    ProxmoxVmStatus, Upid,
+};
+use defib_config::playbook;
+use defib_engine::action::ActionClass;
+use defib_engine::time::UnixMs;
+use defib_formats::promtext::MetricsScanner;
+use defib_formats::yaml;
+use defib_formats::yaml::{YamlErrors, YamlNode, YamlReader, YamlValue};
+use defib_journal::recording::{Recording, RecordingError};
+use defib_journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
+use defib_node_logs::parsers::klog;
+use defib_presentation::report::line;
+use defib_presentation::web::routes;
+use defib_transport::certificate;
+use defib_transport::tls::PemCredentialLoader;
+use ring::digest::{SHA256, digest};
+use rusqlite::{Connection, params};
+
+/// Parses an input and asserts the invariants.
+type FuzzTarget = fn(&[u8]);
+
+/// The fuzz targets by name.
+pub(crate) const TARGETS: [(&str, FuzzTarget); 12] = [
+    ("playbook", fuzz_playbook),
+    ("configuration", fuzz_config),
+    ("scenario", fuzz_scenario),
+    ("recording", fuzz_recording),
+    ("journal", fuzz_journal),
+    ("rows", fuzz_journal_rows),
+    ("figures", fuzz_metrics),
+    ("credentials", fuzz_credentials),
+    ("proxmox", fuzz_proxmox),
+    ("kubelet-log", fuzz_kubelet_log),
+    ("yaml", fuzz_yaml),
+    ("query", fuzz_query),
+];
+
+/// Fifty problems are kept, and one line counts the others.
+const MAX_PROBLEMS: usize = 51;
+/// The maximum length of one rendered problem, including its source line.
+const MAX_PROBLEM_BYTES: usize = 8 * 1024;
+/// The maximum nesting depth: the limit in `src/formats/yaml/tree.rs`, plus the root.
+const MAX_DEPTH: usize = 17;
+const NOW: UnixMs = UnixMs(1_771_286_400_000);
+/// The record kinds whose bodies are read at startup.
+const STARTUP_KINDS: [&str; 7] = ["start", "command", "announced", "incident", "route", "run", "finding"];
+
+/// Asserts that all problems are located within the text and contain no control characters.
+fn assert_located(problems: &YamlErrors, text: &str) {
+    assert!((1..=MAX_PROBLEMS).contains(&problems.0.len()), "{} mistakes", problems.0.len());
+    for problem in &problems.0 {
+        assert_eq!(problem.line == 0, problem.column == 0, "{problem}");
+        assert!(!problem.message.is_empty());
+        assert!(problem.to_string().len() <= MAX_PROBLEM_BYTES, "{} bytes", problem.to_string().len());
+        if problem.line > 0 {
+            // The end of the text is a valid location, on its own line if the last line is terminated.
+            let line = text.split('\n').nth(problem.line - 1);
+            let columns = line.map(|line| line.trim_end_matches('\r').chars().count() + 2);
+            assert!(columns.is_some_and(|columns| problem.column <= columns), "{columns:?} columns: {problem}");
+        }
+    }
+    assert_printable(&problems.to_string());
+}
+
+fn assert_printable(text: &str) {
+    let control = text.chars().find(|ch| ch.is_control() && *ch != '\n');
+    assert!(control.is_none(), "{control:?} in {text:?}");
+}
+
+fn fuzz_playbook(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    match playbook::parse_playbook(Path::new("p.yaml"), &text) {
+        Ok(playbook) => assert!(!playbook.steps.is_empty() && !playbook.name.is_empty()),
+        Err(problems) => assert_located(&problems, &text),
+    }
+}
+
+fn fuzz_config(bytes: &[u8]) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("defib.yaml");
+    std::fs::write(&file, bytes).unwrap();
+    let text = String::from_utf8_lossy(bytes);
+    match compose::load_config(&file, |_| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)) {
+        Ok((config, _)) => assert!(!config.clusters.is_empty()),
+        Err(problems) => {
+            let in_file = problems.0.into_iter().filter(|problem| problem.file == file).collect::<Vec<_>>();
+            if !in_file.is_empty() {
+                assert_located(&YamlErrors(in_file), &text);
+            }
+        }
+    }
+}
+
+/// The maximum number of strings in a response that are tried as task IDs.
+const MAX_TASK_IDS: usize = 256;
+
+/// Asserts that reported metrics are finite and that a task ID round-trips.
+fn fuzz_proxmox(bytes: &[u8]) {
+    if let Ok(ProxmoxResources { guests, hosts }) = serde_json::from_slice(bytes) {
+        let values = guests.iter().flat_map(|guest| [guest.cpu, guest.cpus]).chain(hosts.iter().map(|host| host.cpu));
+        assert!(values.flatten().all(|value| value.is_finite() && value != 0.0), "{guests:?} {hosts:?}");
+    }
+    if let Ok(vm) = serde_json::from_slice::<ProxmoxVmStatus>(bytes) {
+        assert!(vm.qemu_responds.is_some() || vm.cpu.is_none_or(f64::is_finite), "{vm:?}");
+    }
+    let _ = serde_json::from_slice::<ProxmoxClusterStatus>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxHostStatus>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxVmConfig>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxPermissions>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxTask>(bytes);
+    let text = String::from_utf8_lossy(bytes);
+    for name in text.split('"').take(MAX_TASK_IDS) {
+        assert!(name.parse::<Upid>().is_err() || name.parse::<Upid>().unwrap().to_string() == name);
+    }
+}
+
+fn fuzz_scenario(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    if let Err(message) = defib_scenarios::play("finding-apiserver-down", &text) {
+        let line_number = message.strip_prefix("line ").and_then(|rest| rest.split_once(':')?.0.parse::<usize>().ok());
+        let lines = text.lines().count().max(1);
+        assert!(line_number.is_some_and(|line| (1..=lines).contains(&line)), "{lines} lines: {message}");
+    } else {
+        // It must also play with fewer credentials, and only mutating actions are counted.
+        let stage = defib_scenarios::play_to_end(&text, "; credentials kubernetes").unwrap();
+        assert!(stage.status().is_some() && stage.actions().iter().all(|action| action.class != ActionClass::Harmless));
+    }
+}
+
+/// Also tries the input with valid checksums, to reach the parser behind them. Replays whatever parses.
+fn fuzz_recording(bytes: &[u8]) {
+    let mut sealed = Vec::new();
+    for line in bytes.split(|byte| *byte == b'\n') {
+        let text = line.splitn(2, |byte| *byte == b' ').nth(1).unwrap_or(line);
+        digest(&SHA256, text).as_ref().iter().take(8).for_each(|byte| write!(sealed, "{byte:02x}").unwrap());
+        sealed.push(b' ');
+        sealed.extend_from_slice(text);
+        sealed.push(b'\n');
+    }
+    for bytes in [bytes, &sealed] {
+        match Recording::from_reader(BufReader::new(bytes), Path::new("r.recording")) {
+            Err(error) => {
+                assert_printable(&error.to_string());
+                assert_error_line(&error, bytes);
+            }
+            Ok(recording) => {
+                let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
+                if let Ok(playbooks) = playbook::load_recorded(&texts, None) {
+                    let settings = replay::recorded_settings(&recording.header, playbooks);
+                    let _ = replay::replay_recording(&recording, &settings, &settings);
+                }
+            }
+        }
+    }
+}
+
+/// Asserts that a damaged recording names an existing line, and that a foreign or newer one is detected at its first
+/// line.
+fn assert_error_line(error: &RecordingError, bytes: &[u8]) {
+    let lines = bytes.split(|byte| *byte == b'\n').count();
+    match error {
+        RecordingError::Damaged { line, .. } => {
+            assert!((1..=lines).contains(line), "{lines} lines: {error}");
+            assert!(error.to_string().starts_with(&format!("r.recording:{line}: ")), "{error}");
+        }
+        RecordingError::NotARecording { reason: message, .. } => {
+            let whole_file_errors = ["it is empty", "its first line has no end"];
+            let first = message.starts_with("line 1: ");
+            assert!(
+                first || whole_file_errors.contains(&message.as_str()) || message.ends_with(" bytes and no line"),
+                "{error}"
+            );
+        }
+        RecordingError::NewerFormat { .. } | RecordingError::TooLong(_) => {}
+        RecordingError::Unreadable(..) => panic!("bytes can be read: {error}"),
+    }
+}
+
+/// Tries the bytes as a journal file, and as patches to a valid one: two bytes of offset, one of length, then the data.
+fn fuzz_journal(bytes: &[u8]) {
+    check_journal_file(bytes);
+    let mut content = valid_journal().to_vec();
+    let mut rest = bytes;
+    while let [high, low, length, more @ ..] = rest {
+        let (part, after) = more.split_at(usize::from(*length).min(more.len()));
+        let at = usize::from(u16::from_be_bytes([*high, *low])) % content.len();
+        content.iter_mut().skip(at).zip(part).for_each(|(old, new)| *old = *new);
+        rest = after;
+    }
+    check_journal_file(&content);
+}
+
+fn check_journal_file(bytes: &[u8]) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("journal.sqlite");
+    std::fs::write(&file, bytes).unwrap();
+    read_journal(dir.path());
+    assert_eq!(std::fs::read(&file).unwrap(), bytes, "reading changed it");
+    match Journal::open_simulated(dir.path(), NOW) {
+        Ok(opened) => drop(restore::load_saved_state(&opened, None)),
+        Err(JournalError::Corrupt { .. } | JournalError::NewerFormat { .. }) => {
+            assert_eq!(std::fs::read(&file).unwrap(), bytes, "what was refused was changed");
+        }
+        Err(_) => {}
+    }
+}
+
+/// Returns the file content of a valid journal with some rows.
+fn valid_journal() -> &'static [u8] {
+    static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let dir = tempfile::tempdir().unwrap();
+        drop(Journal::open_simulated(dir.path(), NOW).unwrap());
+        let connection = Connection::open(dir.path().join("journal.sqlite")).unwrap();
+        write_row(&connection, "incident", 0, r#"{"incident":"I-1","run":"R-1"}"#);
+        drop(connection);
+        std::fs::read(dir.path().join("journal.sqlite")).unwrap()
+    });
+    &VALID
+}
+
+/// Inserts a record of this kind, and an intent whose text columns all hold `body`.
+fn write_row(connection: &Connection, kind: &str, number: i64, body: &str) {
+    let record = "INSERT INTO record (at_ms, cluster, kind, version, body) VALUES (?1, 'prod', ?2, 1, ?3)";
+    connection.execute(record, params![NOW.0, kind, body]).unwrap();
+    let intent = "INSERT OR REPLACE INTO intent
+        (step, run, incident, cluster, playbook, action, node, class, reserved_at_ms, outcome, boot, boot_ms)
+        VALUES (?1, ?1, ?1, 'prod', ?1, ?1, ?1, ?1, ?2, ?3, ?1, ?2)";
+    let at_ms = [NOW.0, i64::MAX, i64::MIN, 0].into_iter().cycle().nth(usize::try_from(number).unwrap());
+    connection.execute(intent, params![body, at_ms, (number % 2 == 0).then_some(body)]).unwrap();
+}
+
+fn read_journal(dir: &Path) {
+    if let Ok(reader) = JournalReader::open(dir) {
+        let _ = reader.is_model();
+        if let Ok(records) = reader.recent_records(100, None, &[]) {
+            assert_bad_rows_listed(&records.unreadable);
+            for row in &records.rows {
+                let _ = line::from_body(&row.body);
+            }
+        }
+        if let Ok(intents) = reader.intents(100) {
+            assert_bad_rows_listed(&intents.unreadable);
+        }
+    }
+}
+
+/// Asserts that up to five unparsable rows are listed.
+fn assert_bad_rows_listed(bad: &UnreadableRows) {
+    assert_eq!(bad.newest.len() as u64, bad.count.min(5));
+    assert_eq!(bad.describe("record", "seq").is_some(), bad.count > 0);
+}
+
+/// Fills a valid journal with arbitrary rows, one per line as `kind`, a space and a body. Each body is also written as
+/// every kind that is read at startup.
+fn fuzz_journal_rows(bytes: &[u8]) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("journal.sqlite");
+    std::fs::write(&file, valid_journal()).unwrap();
+    {
+        let connection = Connection::open(&file).unwrap();
+        connection.execute_batch("PRAGMA synchronous = OFF; BEGIN").unwrap();
+        for (number, line) in (0..32).zip(String::from_utf8_lossy(bytes).lines()) {
+            let (kind, body) = line.split_once(' ').unwrap_or((line, ""));
+            STARTUP_KINDS.iter().for_each(|known| write_row(&connection, known, number, body));
+            write_row(&connection, kind, number, body);
+        }
+        connection.execute_batch("COMMIT").unwrap();
+    }
+    read_journal(dir.path());
+    let opened = Journal::open_simulated(dir.path(), UnixMs(NOW.0 + 100_000)).unwrap();
+    let _ = restore::load_saved_state(&opened, None);
+}
+
+/// Asserts that the samples do not depend on how the bytes are chunked.
+fn fuzz_metrics(bytes: &[u8]) {
+    let names = ["etcd_server_has_leader", "etcd_disk_wal_fsync_duration_seconds_bucket"];
+    let read = |size: usize| {
+        let mut scanner = MetricsScanner::new(&names);
+        let mut samples = Vec::new();
+        bytes.chunks(size).for_each(|chunk| scanner.feed(chunk, |sample| samples.push(format!("{sample:?}"))));
+        scanner.finish(|sample| samples.push(format!("{sample:?}")));
+        samples
+    };
+    assert_eq!(read(bytes.len().max(1)), read(3));
+}
+
+fn fuzz_credentials(bytes: &[u8]) {
+    let _ = (certificate::validity(bytes), certificate::organizations(bytes));
+    let files = PemCredentialLoader::from_pem("them", bytes.to_vec(), bytes.to_vec(), bytes.to_vec());
+    if let Err(error) = files.client_config() {
+        assert_printable(&error.to_string());
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("talosconfig");
+    std::fs::write(&file, bytes).unwrap();
+    if let Err(error) = talos::read_summary(&file, None) {
+        assert_printable(&error.to_string());
+    }
+    // The error must not quote the line, which may hold a key.
+    let talos = defib_config::TalosCredential { talosconfig: file, context: None };
+    if let Err(error @ CredentialError::Content(_)) = talos::ConfigFileCredential::new(&talos).client_config() {
+        assert!(!error.to_string().contains(" | "), "{error}");
+    }
+}
+
+fn fuzz_kubelet_log(bytes: &[u8]) {
+    let _ = klog::parse_kubelet_log(&String::from_utf8_lossy(bytes), 1_771_286_400_000);
+}
+
+fn fuzz_yaml(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let walk = YamlReader::new(Path::new("any.yaml"), &text);
+    let root = yaml::parse(&walk);
+    if let Some(root) = &root {
+        assert_within_bounds(root, text.split('\n').count(), 1);
+    }
+    if let Err(problems) = walk.finish(root) {
+        assert_located(&problems, &text);
+    }
+}
+
+/// Asserts recursively that a value is located within the text and within the depth limit.
+fn assert_within_bounds(node: &YamlNode, lines: usize, depth: usize) {
+    assert!(depth <= MAX_DEPTH, "{depth} deep");
+    assert!((1..=lines).contains(&node.position.line) && node.position.column >= 1, "{:?} of {lines}", node.position);
+    match &node.value {
+        YamlValue::List(items) => items.iter().for_each(|item| assert_within_bounds(item, lines, depth + 1)),
+        YamlValue::Map(entries) => {
+            entries.iter().for_each(|entry| assert_within_bounds(&entry.value, lines, depth + 1))
+        }
+        YamlValue::Null | YamlValue::Scalar(_) => {}
+    }
+}
+
+/// Fuzzes the query string of a dashboard request.
+fn fuzz_query(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let fields = routes::parse_query(Some(&text));
+    assert!(fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= text.len());
+}

@@ -43,7 +43,8 @@ pub(crate) fn write_causes(page: &mut String) {
     page.push_str("\n## Every link\n\nThe findings that can explain each finding. While defib is cut off, `observer-isolated` explains them, too.\n");
     for rule in all_rules() {
         let _ = write!(page, "\n### {}\n\n", rule.name);
-        let causes = || map::possible_causes(rule).filter(|(cause, _)| cause.component != map::Part::ObserverNetwork);
+        let causes =
+            || map::possible_causes(rule).filter(|(cause, _)| cause.component != map::Component::ObserverNetwork);
         for link in [CausalLink::Always, CausalLink::IfEarlier, CausalLink::IfRecent] {
             let cause_names = join_names(causes().filter(|(_, kind)| *kind == link).map(|(cause, _)| cause));
             if !cause_names.is_empty() {

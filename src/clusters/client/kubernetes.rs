@@ -28,7 +28,7 @@ use defib_transport::certificate::{not_after, to_unix_ms};
 use defib_transport::credential_cache::{ClientAuth, CredentialCache};
 use defib_transport::exchange::{HEAD_BYTES_MAX, classify_hyper_error};
 use defib_transport::failure::{classify_io_error, dial};
-use defib_transport::{CONNECT_TIMEOUT, ProbeError, dns, tls};
+use defib_transport::{CONNECT_TIMEOUT, ProbeError, dns};
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{Builder, SendRequest};

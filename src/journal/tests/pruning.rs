@@ -163,7 +163,7 @@ impl ExpectedState {
                 ));
             }
             JournalTestEvent::Resume(cluster) => {
-                drop(self.paused.remove(&write_record(cluster, &command(RecordedCommand::Resume))))
+                self.paused.remove(&write_record(cluster, &command(RecordedCommand::Resume)));
             }
             JournalTestEvent::Harm(cluster) => {
                 let harm = Regression { run: "R-1".to_owned(), playbook, node, loss: RegressionKind::ApiAvailability };

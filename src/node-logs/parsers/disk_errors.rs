@@ -36,7 +36,7 @@ impl DiskErrorCollector {
     }
 
     /// Removes the devices whose last error was before `before_ms` (Unix milliseconds).
-    pub(super) fn expire(&mut self, before_ms: i64) {
+    pub fn expire(&mut self, before_ms: i64) {
         self.0.retain(|(_, at_ms)| *at_ms >= before_ms);
     }
 
@@ -48,7 +48,7 @@ impl DiskErrorCollector {
 }
 
 /// Returns whether the line reports a disk error.
-pub(super) fn is_relevant(line: &str) -> bool {
+pub fn is_relevant(line: &str) -> bool {
     parse_disk_error(line).is_some()
 }
 

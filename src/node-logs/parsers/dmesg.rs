@@ -113,7 +113,7 @@ impl OomKillCollector {
     }
 
     /// Removes the kills before `before_ms` (Unix milliseconds).
-    pub(super) fn expire(&mut self, before_ms: i64) {
+    pub fn expire(&mut self, before_ms: i64) {
         self.by_victim.retain(|_, kills| {
             kills.retain(|kill| kill.at_ms >= before_ms);
             !kills.is_empty()
@@ -122,7 +122,7 @@ impl OomKillCollector {
 
     /// Bounds memory use for an endless log: evicts the victims with the oldest kills, but never the API server or
     /// etcd. The API server's cgroup may be evicted, so this is only for callers that have no pod list.
-    pub(super) fn limit_victims(&mut self) {
+    pub fn limit_victims(&mut self) {
         let priority = |(victim, kills): &(&OomVictim, &VecDeque<OomKillRecord>)| {
             let important = matches!(victim, OomVictim::Process(name) if name == APISERVER || name == ETCD);
             (important, kills.back().map(|kill| kill.at_ms))
@@ -178,7 +178,7 @@ impl OomVictim {
 }
 
 /// Returns whether the line reports an OOM kill.
-pub(super) fn is_relevant(line: &str) -> bool {
+pub fn is_relevant(line: &str) -> bool {
     line.contains(KERNEL_KILL_MARKER) || line.contains(TALOS_VICTIMS_MARKER)
 }
 

@@ -36,7 +36,7 @@ const STATIC_POD_CONTROLLERS: [&str; 3] = [
 ];
 
 /// Returns whether the line reports a stall.
-pub(super) fn is_relevant(line: &str) -> bool {
+pub fn is_relevant(line: &str) -> bool {
     STALL_PATTERNS.iter().flat_map(|(_, patterns)| *patterns).any(|pattern| line.contains(pattern))
         || parse_static_pod_failure(line).is_some()
 }
@@ -70,7 +70,7 @@ impl StallCollector {
     }
 
     /// Removes the lines before `before_ms` (Unix milliseconds).
-    pub(super) fn expire(&mut self, before_ms: i64) {
+    pub fn expire(&mut self, before_ms: i64) {
         self.0.retain(|_, (_, at_ms)| *at_ms >= before_ms);
     }
 

@@ -60,7 +60,7 @@ pub(super) fn with_ca_name(error: Error, last_certificate: &[u8]) -> Error {
 struct UnpinnedCertificateError(String);
 
 /// Returns the error for a certificate that is not pinned.
-pub(crate) fn unpinned_certificate_error(fingerprint: String) -> Error {
+pub fn unpinned_certificate_error(fingerprint: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(UnpinnedCertificateError(fingerprint)))).into()
 }
 
@@ -172,7 +172,7 @@ pub fn client_rejection(error: &Error) -> Option<&'static str> {
 }
 
 /// Like `client_rejection`, for an error of which only the message is left.
-pub(crate) fn client_rejection_from_message(text: &str) -> Option<&'static str> {
+pub fn client_rejection_from_message(text: &str) -> Option<&'static str> {
     let has_message = |(alert, _): &&(AlertDescription, &str)| Error::AlertReceived(*alert).to_string() == text;
     CLIENT_REJECTION_ALERTS.iter().find(has_message).map(|(_, text)| *text)
 }

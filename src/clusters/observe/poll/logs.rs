@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::hash::BuildHasher;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use defib_config::ClusterConfig;
 use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ShippedLogs, UnknownCause};
@@ -15,7 +15,7 @@ use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
 use defib_node_logs::parsers::kernel_stalls::StallCollector;
-use defib_node_logs::parsers::{disk_errors, dmesg, kernel_stalls, reports_cause, to_dmesg_line};
+use defib_node_logs::parsers::{reports_cause, to_dmesg_line};
 use defib_node_logs::{LogDirectory, LogLine, LogReader, LogStream, NodeLog};
 use defib_system::awake_time;
 use defib_system::clock::Clock;

@@ -263,7 +263,7 @@ pub(super) async fn prompt_operator(question: &str) -> String {
 #[cfg(test)]
 mod tests {
     use defib_engine::interface::status::ClusterStatus;
-    use defib_presentation::api::{StateContext, WatchedCluster, state};
+    use defib_presentation::api::{StateContext, WatchedCluster, build_cluster_state};
 
     use super::*;
 

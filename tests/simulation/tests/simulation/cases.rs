@@ -14,7 +14,7 @@ use libtest_mimic::{Failed, Trial};
 use crate::simulated_daemon::{CrashPoint, CrashWrite, WriteSide};
 use crate::tally::SimulationStats;
 use crate::{
-    MAX_GUARD_SEARCH_SEEDS, first_violation, play, report_guard_result, run_parallel, run_seed_recorded,
+    MAX_GUARD_SEARCH_SEEDS, first_violation, report_guard_result, run_parallel, run_seed, run_seed_recorded,
     run_seed_with_crash, run_seeds,
 };
 

@@ -188,7 +188,7 @@ impl InvariantChecker {
                         // Takes effect here, even if defib dies before it replies.
                         JournalRecord::Command { command: RecordedCommand::Resume, .. } => self.paused_until = None,
                         JournalRecord::Decision { run, operator: Some(_), .. } => {
-                            drop(self.operator_runs.insert(run.clone()))
+                            self.operator_runs.insert(run.clone());
                         }
                         JournalRecord::Command {
                             command: RecordedCommand::Recover { run, ignore_limits: true, .. },

@@ -330,10 +330,10 @@ impl ProxmoxStub {
         ProxmoxStub { ca, directory: tempfile::tempdir().unwrap(), address, requests }
     }
 
-    fn config(&self) -> config::ProxmoxConfig {
+    fn config(&self) -> defib_config::ProxmoxConfig {
         let secret_file = write_file(self.directory.path(), "secret", "11111111-2222-3333-4444-555555555555\n");
         let token = |id: &str| ProxmoxTokenConfig { id: id.to_owned(), secret_file: secret_file.clone() };
-        config::ProxmoxConfig {
+        defib_config::ProxmoxConfig {
             endpoints: vec![endpoint_at(self.address)],
             read_token: token("defib@pve!watch"),
             write_token: Some(token("defib@pve!act")),
@@ -342,9 +342,9 @@ impl ProxmoxStub {
     }
 
     /// The configuration with another host of the same cluster.
-    fn config_with(&self, other: &ProxmoxStub) -> config::ProxmoxConfig {
+    fn config_with(&self, other: &ProxmoxStub) -> defib_config::ProxmoxConfig {
         let ca_bundle = self.ca.pem.clone() + &other.ca.pem;
-        config::ProxmoxConfig {
+        defib_config::ProxmoxConfig {
             endpoints: vec![endpoint_at(self.address), endpoint_at(other.address)],
             trust: ProxmoxTrust::Ca(write_file(self.directory.path(), "both.pem", &ca_bundle)),
             ..self.config()
@@ -360,8 +360,8 @@ impl ProxmoxStub {
     }
 }
 
-fn endpoint_at(address: SocketAddr) -> config::ProxmoxEndpoint {
-    config::ProxmoxEndpoint { host: address.ip().to_string(), port: address.port() }
+fn endpoint_at(address: SocketAddr) -> defib_config::ProxmoxEndpoint {
+    defib_config::ProxmoxEndpoint { host: address.ip().to_string(), port: address.port() }
 }
 
 /// Maps a request line and form to a response. `None` closes the connection; an empty string leaves it open.
@@ -444,8 +444,10 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
     // It takes connections, and does not answer.
     let unresponsive = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
     let pve = ProxmoxStub::new(|_| None).await;
-    let config =
-        config::ProxmoxConfig { endpoints: vec![endpoint_at(unresponsive.local_addr().unwrap())], ..pve.config() };
+    let config = defib_config::ProxmoxConfig {
+        endpoints: vec![endpoint_at(unresponsive.local_addr().unwrap())],
+        ..pve.config()
+    };
     let error = ProxmoxClient::new(&config).version(AwakeInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::Failed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
 }
@@ -464,8 +466,9 @@ async fn sends_token_only_to_trusted_certificate() {
     let pair = ca.issue(LOOPBACK, 2100);
     let pve = ProxmoxStub::with_certificate(LOOPBACK, &pair, ca, |_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
     let other_ca = TestCa::new();
-    let version =
-        async |trust| ProxmoxClient::new(&config::ProxmoxConfig { trust, ..pve.config() }).version(deadline()).await;
+    let version = async |trust| {
+        ProxmoxClient::new(&defib_config::ProxmoxConfig { trust, ..pve.config() }).version(deadline()).await
+    };
     let unknown =
         version(ProxmoxTrust::Ca(write_file(pve.directory.path(), "other.pem", &other_ca.pem))).await.unwrap_err();
     assert!(unknown.to_string().contains("unknown CA"), "{unknown}");
@@ -482,7 +485,7 @@ async fn sends_token_only_to_trusted_certificate() {
     let (_, other_key) = other_ca.issue(LOOPBACK, 2100);
     let impostor =
         ProxmoxStub::with_certificate(LOOPBACK, &(pair.0, other_key), other_ca, |_| Some(ok_response("{}"))).await;
-    let trust = config::ProxmoxConfig { trust: pinned, ..impostor.config() };
+    let trust = defib_config::ProxmoxConfig { trust: pinned, ..impostor.config() };
     let error = ProxmoxClient::new(&trust).version(deadline()).await.unwrap_err();
     assert!(matches!(error, ProbeError::Failed(ProbeFailure::Tls { .. })), "{error:?}");
     assert_eq!(impostor.requests(), [""; 0]);
@@ -550,9 +553,11 @@ async fn tries_recently_unresponsive_endpoint_last() {
 #[tokio::test]
 async fn unresolved_name_is_a_local_error() {
     let pve = ProxmoxStub::new(|_| None).await;
-    let endpoints = vec![config::ProxmoxEndpoint { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
-    let error =
-        ProxmoxClient::new(&config::ProxmoxConfig { endpoints, ..pve.config() }).version(deadline()).await.unwrap_err();
+    let endpoints = vec![defib_config::ProxmoxEndpoint { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
+    let error = ProxmoxClient::new(&defib_config::ProxmoxConfig { endpoints, ..pve.config() })
+        .version(deadline())
+        .await
+        .unwrap_err();
     let ProbeError::Unknown(UnknownCause::LocalError(reason)) = error else { panic!("{error:?}") };
     assert!(reason.contains("no-such-host.invalid is not found"), "{reason}");
 }
@@ -692,7 +697,7 @@ async fn sends_nothing_after_send_before_or_without_act_token() {
     let command = VmCommand::SetCpuUnits { cpu_units: 1_024, digest: "fa0d" };
     let late = pve.client().execute(TEST_VM, command, tokio::time::Instant::now(), LONG_TIMEOUT).await;
     assert!(matches!(late, Err(VmCommandError::NotSent(_))), "{late:?}");
-    let client = ProxmoxClient::new(&config::ProxmoxConfig { write_token: None, ..pve.config() });
+    let client = ProxmoxClient::new(&defib_config::ProxmoxConfig { write_token: None, ..pve.config() });
     let no_token =
         client.execute(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, LONG_TIMEOUT).await.unwrap_err();
     assert!(no_token.to_string().contains("no token that may act"), "{no_token}");
