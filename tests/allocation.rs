@@ -21,7 +21,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 /// The probe kinds whose every result is stored, for rates and quantiles.
-const WINDOWED_KINDS: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::TalosMachine];
+const WINDOWED_KINDS: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
 
 fn now(at: MonotonicTime) -> ClockReading {
     ClockReading { mono: at, wall: UnixMs(1_771_286_400_000).after(at.since(MonotonicTime(0))) }

@@ -4,8 +4,8 @@
 //! Prometheus's definitions are implemented here on the raw samples. `tests/quantile.rs` covers its quantiles.
 
 use defib_engine::observation::{
-    APISERVER, ApiserverStatus, CpuTimes, EtcdStatus, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome,
-    ProbePath, ProbeTarget, TalosMachine, VipStatus,
+    APISERVER, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer, ProbeData, ProbeKind,
+    ProbeOutcome, ProbePath, ProbeTarget, VipStatus,
 };
 use defib_engine::state::window::SampleWindows;
 use defib_engine::time::MonotonicTime;
@@ -58,8 +58,8 @@ proptest! {
         let mut windows = SampleWindows::default();
         for (index, idle_s) in times.iter().enumerate() {
             let cpu = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
-            let machine = ProbeData::TalosMachine(Box::new(TalosMachine { cpu, ..TalosMachine::default() }));
-            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::TalosMachine, machine);
+            let machine = ProbeData::MachineMetrics(Box::new(MachineMetrics { cpu, ..MachineMetrics::default() }));
+            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::MachineMetrics, machine);
         }
         let counted = windows.boots_since(&"cp1".to_owned(), MonotonicTime(from as u64 * STEP_MS));
         prop_assert_eq!(counted, count_pairs(&times, from, |before, now| now < before));
@@ -78,8 +78,8 @@ proptest! {
             restarts += increment;
             let id = format!("container-{restarts}");
             let container = PodContainer { name: "kube-apiserver".to_owned(), id, running: *running, ..PodContainer::default() };
-            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::TalosContainers,
-                ProbeData::TalosContainers(vec![container]));
+            observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::NodeContainers,
+                ProbeData::NodeContainers(vec![container]));
             observed.push(if *running { restarts } else { observed.last().copied().unwrap_or(u64::MAX) });
         }
         // Several restarts between two samples are one start that was seen: a sample has one container.

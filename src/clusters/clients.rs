@@ -22,6 +22,7 @@ use crate::client::exposition::MetricsClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::talos::{ConfigFileCredential, TalosClient};
 use crate::hypervisor::{self, HypervisorDriver, VmHandle};
+use crate::node::Node;
 
 /// Capacity of the disconnect queue. Further disconnects are dropped, and the next scheduled probe detects the problem.
 const DISCONNECT_QUEUE_LEN: usize = 64;
@@ -65,6 +66,8 @@ pub struct NodeClients {
     pub member: Option<Arc<EtcdMemberClient>>,
     /// The client for that member's metrics.
     pub metrics: Option<Arc<MetricsClient>>,
+    pub driver: Option<Arc<dyn Node>>,
+    /// The same node as `driver`, for what only Talos offers.
     pub talos: Option<Arc<TalosClient>>,
     /// The node's virtual machine on the hypervisor.
     pub vm: Option<Arc<dyn VmHandle>>,
@@ -103,9 +106,13 @@ impl FleetClients {
         self.clusters.get(cluster)?.config.nodes.iter().find(|config| config.name == node).map(|config| config.address)
     }
 
+    pub fn node_driver(&self, cluster: &str, node: &str) -> Option<&dyn Node> {
+        self.clusters.get(cluster)?.nodes.get(node)?.driver.as_deref()
+    }
+
     /// Returns the Talos client of a node.
-    pub fn talos(&self, cluster: &str, node: &str) -> Option<&TalosClient> {
-        self.clusters.get(cluster)?.nodes.get(node)?.talos.as_deref()
+    pub fn talos(&self, cluster: &str, node: &str) -> Option<&Arc<TalosClient>> {
+        self.clusters.get(cluster)?.nodes.get(node)?.talos.as_ref()
     }
 
     /// Returns a cluster's etcd member clients with their node names. Empty without an etcd credential.
@@ -199,6 +206,7 @@ impl ClusterClients {
                     .with_vip(vip),
             )
         };
+        let talos = self.talos.as_ref().map(talos);
         NodeClients {
             apiserver: self.kubernetes.as_ref().map(apiserver),
             member: self.etcd.as_ref().map(member),
@@ -206,7 +214,8 @@ impl ClusterClients {
                 let credential = if metrics.tls { self.etcd.clone() } else { None };
                 Arc::new(MetricsClient::new(address_at(metrics.port), credential))
             }),
-            talos: self.talos.as_ref().map(talos),
+            driver: talos.clone().map(|talos| talos as Arc<dyn Node>),
+            talos,
             vm: None,
         }
     }

@@ -1,4 +1,4 @@
-//! Executes the actions that the engine permits. Each action has its own module and a deadline, and ends in one
+//! Executes the actions that the engine permits. Each action has a deadline, and ends in one
 //! [`StepOutcome`].
 //!
 //! A [`StepPermit`] is the permission to act. A step that arrives too late is not started. Without a response the
@@ -7,14 +7,10 @@
 
 mod collect_evidence;
 mod move_leader;
-mod outcome;
+pub(crate) mod outcome;
 mod pending_calls;
-mod reboot_node;
 mod reclaim_space;
 mod replace_member;
-mod restart_container;
-mod restart_service;
-mod start_service;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,6 +24,7 @@ use tokio::sync::mpsc;
 pub use self::pending_calls::{PendingTalosCall, PendingTalosCalls};
 use crate::clients::FleetClients;
 use crate::hypervisor::VmRequest;
+use crate::node::{NodeOperation, NodeRequest};
 
 /// Executes steps, each in its own task.
 #[derive(Clone)]
@@ -83,10 +80,9 @@ impl StepExecutor {
     async fn try_execute(&self, step: &StepPermit) -> Result<StepOutcome, StepOutcome> {
         let is_late = self.clock.tick() >= step.start_before();
         let send_before = self.clock.to_instant(step.start_before());
-        let talos = || {
-            let talos = self.clients.talos(step.cluster(), step.node());
-            talos.ok_or_else(|| StepOutcome::Failed(format!("no Talos API is configured for {}", step.node())))
-        };
+        let no_driver = || StepOutcome::Failed(format!("no Talos API is configured for {}", step.node()));
+        let node = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
+        let request = |operation| NodeRequest { operation, send_before, timeout: step.action().deadline() };
         if is_late {
             return Err(StepOutcome::Withdrawn("it came too late to be started".to_owned()));
         }
@@ -108,19 +104,18 @@ impl StepExecutor {
             }
             Action::ReplaceMember { deadline } => {
                 let members = self.clients.etcd_members(step.cluster());
-                replace_member::run(&members, talos()?, step, &self.evidence_dir, *deadline).await
+                let talos = self.clients.talos(step.cluster(), step.node()).ok_or_else(no_driver)?;
+                replace_member::run(&members, talos, step, &self.evidence_dir, *deadline).await
             }
-            Action::CollectEvidence => collect_evidence::run(talos()?, step, &self.evidence_dir).await,
-            Action::RestartService { service, deadline } => {
-                restart_service::run(talos()?, *service, send_before, *deadline).await
+            Action::CollectEvidence => collect_evidence::run(node?, step, &self.evidence_dir).await,
+            Action::RestartService { service, .. } => {
+                node?.request(request(NodeOperation::RestartService(*service))).await
             }
-            Action::StartService { service, deadline } => {
-                start_service::run(talos()?, *service, send_before, *deadline).await
+            Action::StartService { service, .. } => node?.request(request(NodeOperation::StartService(*service))).await,
+            Action::RestartContainer { container, .. } => {
+                node?.request(request(NodeOperation::RestartContainer(*container))).await
             }
-            Action::RestartContainer { container, deadline } => {
-                restart_container::run(talos()?, *container, send_before, *deadline).await
-            }
-            Action::RebootNode { mode, deadline } => reboot_node::run(talos()?, *mode, send_before, *deadline).await,
+            Action::RebootNode { mode, .. } => node?.request(request(NodeOperation::Reboot(*mode))).await,
         })
     }
 }

@@ -8,5 +8,6 @@ pub mod client;
 pub mod clients;
 pub mod execute;
 pub mod hypervisor;
+pub mod node;
 pub mod observe;
 pub mod snapshot;

@@ -49,9 +49,9 @@ use crate::client::etcd::EtcdMemberClient;
 use crate::client::etcd::workloads::WorkloadTracker;
 use crate::client::exposition::MetricsClient;
 use crate::client::kubernetes::ApiServerClient;
-use crate::client::talos::TalosClient;
 use crate::clients::{ClusterClients, FleetClients};
 use crate::hypervisor::{self, VmHandle};
+use crate::node::Node;
 use crate::snapshot::SnapshotDirectory;
 
 /// Each probe enforces its own deadline. A probe that overruns it by this much is cancelled, so that a bug in defib
@@ -87,7 +87,7 @@ struct ProbeSlot {
 
 #[derive(Debug)]
 enum ProbeClient {
-    Talos(Arc<TalosClient>),
+    Node(Arc<dyn Node>),
     Etcd(Arc<EtcdMemberClient>),
     Apiserver(Arc<ApiServerClient>),
     Vip(Arc<ControlPlaneEndpoint>),
@@ -136,7 +136,7 @@ impl ClusterObserver {
                 for target in spec.kind.targets(&cluster.config.name, &nodes) {
                     let port = || port_check_address(&cluster.config, &target, spec.kind).map(ProbeClient::Port);
                     let Some(client) = build_client(cluster, &target, spec).or_else(port) else { continue };
-                    let path = if matches!(client, ProbeClient::Talos(_)) { ProbePath::Talos } else { spec.path };
+                    let path = if matches!(client, ProbeClient::Node(_)) { ProbePath::Talos } else { spec.path };
                     add(target, spec.kind, path, client);
                 }
             }
@@ -145,8 +145,8 @@ impl ClusterObserver {
         let mut watches = BTreeMap::new();
         let mut workers = BTreeMap::new();
         for ((target, kind), probe) in &probes {
-            if let ProbeClient::Talos(client) = &probe.client
-                && *kind == ProbeKind::TalosStage
+            if let (ProbeTarget::Node(cluster, node), ProbeKind::BootStage) = (target, kind)
+                && let Some(client) = clients.talos(cluster, node)
             {
                 let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone());
                 watches.insert(target.clone(), watch);
@@ -198,7 +198,7 @@ impl ClusterObserver {
             None => self.run_probe(target, kind, false).await,
         };
         if let Some(watch) = watch
-            && kind == ProbeKind::TalosStage
+            && kind == ProbeKind::BootStage
         {
             watch.ensure_watches();
         }
@@ -222,8 +222,8 @@ impl ClusterObserver {
         let sent = self.clock.tick();
         let started = AwakeInstant::now();
         let deadlines = match (&probe.client, kind) {
-            (ProbeClient::Talos(_), ProbeKind::EtcdReadLinearizable) => {
-                ProbeDeadlines::uniform(poll::talos::QUORUM_READ_DEADLINE)
+            (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {
+                ProbeDeadlines::uniform(crate::node::talos::QUORUM_READ_DEADLINE)
             }
             // If a QEMU hangs, its host reports that after 3 s, even if earlier answers were faster.
             (ProbeClient::Hypervisor(_), kind) => ProbeDeadlines::uniform(kind.deadline()),
@@ -251,7 +251,7 @@ impl ClusterObserver {
 fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> Option<ProbeClient> {
     let node = target.node().and_then(|node| cluster.nodes.get(node));
     let config = &cluster.config;
-    let talos = || Some(ProbeClient::Talos(Arc::clone(node?.talos.as_ref()?)));
+    let talos = || Some(ProbeClient::Node(Arc::clone(node?.driver.as_ref()?)));
     let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.member.as_ref()?)));
     match spec.requires {
         ProbeRequirement::Talos => talos(),
@@ -342,7 +342,7 @@ impl ProbeClient {
     async fn probe(&self, kind: ProbeKind, deadlines: ProbeDeadlines, bypass_cache: bool) -> ProbeOutcome {
         let deadline = deadlines.total;
         match self {
-            ProbeClient::Talos(client) => poll::talos::poll(client, kind, bypass_cache, deadline).await,
+            ProbeClient::Node(client) => client.probe(kind, bypass_cache, deadline).await,
             ProbeClient::Etcd(client) => poll::etcd::poll(client, kind, deadline).await,
             ProbeClient::Apiserver(client) => poll::apiserver::poll(client, kind, deadlines).await,
             ProbeClient::Vip(client) => poll::vip::poll(client, kind, deadlines).await,

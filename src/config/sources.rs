@@ -1,6 +1,7 @@
 //! Which kinds of probe a cluster's configuration allows. The engine's settings and the observer both use this.
 
 use defib_engine::observation::{PROBES, ProbeRequirement, ProbeScope, ProbeSpec};
+use defib_engine::platform::Platform;
 
 use super::ClusterConfig;
 
@@ -18,6 +19,11 @@ impl ClusterConfig {
     pub fn port_only_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
         let is_port_only = |spec: &&ProbeSpec| spec.kind.works_without_credential() && !self.satisfies(spec.requires);
         PROBES.iter().filter(is_port_only).filter(|spec| spec.scope != ProbeScope::Vip || self.vip.is_some())
+    }
+
+    /// Returns the platform of the cluster's nodes, judging by the credentials.
+    pub fn platform(&self) -> Platform {
+        if self.talos.is_some() { Platform::Talos } else { Platform::Kubeadm }
     }
 
     /// Whether the configuration has what a probe needs.

@@ -7,7 +7,6 @@ use defib_config::{AllowedPlaybook, ClusterConfig, Config, playbook};
 use defib_engine::check::GuardSet;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::ClusterSettings;
-use defib_engine::observation::ProbeRequirement;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::proof::PlaybookProof;
 use defib_formats::yaml::{YamlErrors, YamlReader};
@@ -65,6 +64,7 @@ fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook,
 /// The engine's settings from a configuration and its playbooks.
 pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = |cluster: &ClusterConfig| ClusterSettings {
+        platform: cluster.platform(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         enabled_probes: cluster.enabled_probes().map(|spec| spec.kind).collect(),
         allowed_playbooks: allowed_playbooks(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
@@ -230,7 +230,7 @@ pub(crate) fn cluster_info(cluster: &ClusterConfig, multi_cluster: bool) -> Watc
             .map(|node| SocketAddr::new(node.address, cluster.ports.apiserver).to_string())
             .collect(),
         vip: cluster.vip.as_ref().map(ToString::to_string),
-        talos: cluster.satisfies(ProbeRequirement::Talos),
+        platform: cluster.platform(),
         allowed_playbooks: Vec::new(),
         has_other_clusters: multi_cluster,
         owner: cluster.owner.clone(),

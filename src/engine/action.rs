@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::observation::NodeName;
+use crate::observation::{NodeAccess, NodeName};
 
 /// The operation that one playbook step performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -371,16 +371,6 @@ impl Action {
         }
     }
 
-    /// Whether the action can stop or pause the node's etcd member. On Talos etcd is not a static pod, so a restart of
-    /// the kubelet or of a container cannot.
-    pub fn takes_etcd_down(&self) -> bool {
-        match self {
-            Action::RebootNode { .. } | Action::ReplaceMember { .. } | Action::ReclaimSpace { .. } => true,
-            Action::Vm { operation, .. } => *operation == VmOperation::Reset,
-            _ => false,
-        }
-    }
-
     /// Describes the effect for an operator who must decide whether to veto the action. `None` if the name is
     /// self-explanatory.
     pub fn effect_description(&self) -> Option<&'static str> {
@@ -404,31 +394,17 @@ impl Action {
         }
     }
 
-    /// Whether the action stops the node's API server.
-    pub fn takes_apiserver_down(&self) -> bool {
-        let apiserver = RestartableContainer::KubeApiserver;
+    /// Returns the access to the node that the action needs. `None` if it only reads, or does not use the node driver.
+    pub fn required_access(&self) -> Option<NodeAccess> {
         match self {
-            Action::RebootNode { .. }
-            | Action::ReplaceMember { .. }
-            | Action::Vm { operation: VmOperation::Reset, .. } => true,
-            Action::RestartContainer { container, .. } => *container == apiserver,
-            _ => false,
-        }
-    }
-
-    /// Whether the node releases the VIP if it holds it. The Talos VIP is released when the kubelet stops. The kube-vip
-    /// VIP is released when its container stops, or the API server through which it renews its lease.
-    pub fn takes_vip_down(&self) -> bool {
-        match self {
-            Action::CollectEvidence
-            | Action::StartService { .. }
-            | Action::ReclaimSpace { .. }
-            | Action::MoveLeader { .. } => false,
-            Action::Vm { operation, .. } => *operation == VmOperation::Reset,
+            Action::ReplaceMember { .. } => Some(NodeAccess::Admin),
             Action::RestartService { .. }
+            | Action::StartService { .. }
             | Action::RestartContainer { .. }
-            | Action::ReplaceMember { .. }
-            | Action::RebootNode { .. } => true,
+            | Action::RebootNode { .. } => Some(NodeAccess::Operate),
+            Action::CollectEvidence | Action::ReclaimSpace { .. } | Action::MoveLeader { .. } | Action::Vm { .. } => {
+                None
+            }
         }
     }
 

@@ -43,6 +43,7 @@ use std::time::Duration;
 use crate::interface::command::OperatorRequest;
 use crate::interface::settings::OperatingMode;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::platform::Disruption;
 use crate::playbook::Playbook;
 use crate::reason::ReasonMessage;
 use crate::safety::blocker::{Blocker, CheckResults, UnblockCondition};
@@ -86,7 +87,7 @@ impl GuardSet {
     /// Returns the guards for replaying a recording with these sources. Talos probes without the identity probe occur
     /// only in recordings from a version that had neither that probe nor its guard.
     pub fn of_recording(sources: &BTreeSet<ProbeKind>) -> GuardSet {
-        let is_legacy = sources.contains(&ProbeKind::TalosServices) && !sources.contains(&ProbeKind::TalosIdentity);
+        let is_legacy = sources.contains(&ProbeKind::NodeServices) && !sources.contains(&ProbeKind::MachineIdentity);
         if is_legacy { GuardSet { disabled: Some(identity::CHECK.name) } } else { GuardSet::default() }
     }
 
@@ -200,6 +201,18 @@ pub struct OtherRun<'a> {
 }
 
 impl CheckContext<'_> {
+    /// Returns what the playbook's steps take down on this cluster's platform.
+    pub fn disruption(&self) -> Disruption {
+        let mut total = Disruption::default();
+        for step in &self.playbook.steps {
+            let disruption = self.view.settings.platform.disruption(step);
+            total.etcd |= disruption.etcd;
+            total.apiserver |= disruption.apiserver;
+            total.vip |= disruption.vip;
+        }
+        total
+    }
+
     /// Returns the target node as a probe target.
     pub fn probe_target(&self) -> ProbeTarget {
         self.view.node_target(self.target_node)

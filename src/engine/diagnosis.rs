@@ -6,6 +6,7 @@
 pub(crate) mod apiserver;
 pub(crate) mod etcd;
 pub(crate) mod host;
+mod kubeadm_steps;
 pub(crate) mod machine;
 pub mod map;
 pub mod memory;
@@ -14,7 +15,6 @@ pub(crate) mod place;
 mod rule;
 pub(crate) mod servers;
 pub(crate) mod vip;
-mod without_talos;
 mod workers;
 
 pub use map::{Component, FailureMode};

@@ -76,7 +76,7 @@ impl StackLayer {
         match self {
             StackLayer::Observer => ProbeKind::Credentials,
             StackLayer::Host => ProbeKind::HypervisorVm,
-            StackLayer::Machine => ProbeKind::TalosServices,
+            StackLayer::Machine => ProbeKind::NodeServices,
             StackLayer::Etcd => ProbeKind::EtcdStatus,
             StackLayer::Apiserver => ProbeKind::Apiserver,
             StackLayer::Vip => ProbeKind::Vip,

@@ -24,6 +24,7 @@ pub mod fleet;
 pub mod incident;
 pub mod interface;
 pub mod observation;
+pub mod platform;
 pub mod playbook;
 pub mod reason;
 pub mod safety;

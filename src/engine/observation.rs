@@ -19,6 +19,7 @@ mod kind;
 mod leaders;
 mod log_faults;
 mod memory;
+mod node;
 mod node_leases;
 mod samples;
 mod tls;
@@ -37,10 +38,11 @@ pub use kind::{FromProbeData, PROBES, ProbeData, ProbeKind, ProbeRequirement, Pr
 pub use leaders::LeaderLeases;
 pub use log_faults::{DiskError, KernelStall, PodStartFailure, PodStartProblem, StallKind};
 pub use memory::{MemoryConsumer, OomKill, OomReport, OomScope};
+pub use node::{BootStage, NodeAccess, NodeService, NodeServices, ServiceRole, ServiceState};
 pub use node_leases::NodeLeases;
 pub use samples::{
     CpuTimes, CredentialInfo, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample,
-    ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth, TalosMachine,
+    MachineMetrics, ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth,
 };
 pub use tls::TlsFault;
 pub use workers::{WorkerMachine, WorkerNode, WorkerPool, WorkerVm};
@@ -284,63 +286,6 @@ impl fmt::Display for ProbeFailure {
             ProbeFailure::Status { code, detail } if detail.is_empty() => write!(f, "status {code}"),
             ProbeFailure::Status { code, detail } => write!(f, "status {code}: {detail}"),
         }
-    }
-}
-
-/// `ServiceList` and `Version` of one machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TalosServices {
-    /// Talos's version tag, such as `v1.13.2`.
-    pub version: String,
-    /// The services, by their id.
-    pub services: Vec<TalosService>,
-}
-
-impl TalosServices {
-    /// The service with this ID.
-    pub fn service(&self, id: &str) -> Option<&TalosService> {
-        self.services.iter().find(|service| service.id == id)
-    }
-}
-
-/// One service of Talos.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TalosService {
-    /// `kubelet`, `etcd`, `containerd`, …
-    pub id: String,
-    /// The Talos state: `Running`, `Preparing`, `Waiting`, `Finished`, `Failed`, …
-    pub state: String,
-    /// Whether it is healthy by Talos's own check; `None`: Talos does not know.
-    pub healthy: Option<bool>,
-    /// When the service started or ended, by the machine's clock; `None`: its history does not say.
-    pub ran_at: Option<UnixMs>,
-    /// The message of the last event in its history; empty if there is none.
-    pub last_event: String,
-    /// It has passed Talos's health check since it last started.
-    pub was_healthy: bool,
-}
-
-impl TalosService {
-    /// Whether Talos runs it.
-    pub fn is_running(&self) -> bool {
-        self.state == "Running"
-    }
-
-    /// Whether it has crashed, and Talos starts it again in a moment. `Waiting` also stands for a service that waits
-    /// for another one before its first start.
-    pub fn has_crashed(&self) -> bool {
-        self.state == "Waiting"
-            && ["Error running ", "Runner "].iter().any(|prefix| self.last_event.starts_with(prefix))
-    }
-
-    /// Whether it has crashed, or could not be started. If not, it was stopped, or waits for something.
-    pub fn has_failed(&self) -> bool {
-        self.has_crashed() || self.state == "Failed"
-    }
-
-    /// Whether it has exited and Talos does not restart it.
-    pub fn is_stopped(&self) -> bool {
-        matches!(self.state.as_str(), "Finished" | "Failed")
     }
 }
 

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::observation::{NodeName, ProbeFailure, ProbeKind, UnknownCause};
+use crate::observation::{BootStage, NodeName, ProbeFailure, ProbeKind, UnknownCause};
 use crate::time::HumanDuration;
 
 /// Why something is unknown.
@@ -218,6 +218,12 @@ impl ToMessageValue for Duration {
 impl ToMessageValue for UnknownReason {
     fn to_value(&self) -> MessageValue {
         MessageValue::Unknown(self.clone())
+    }
+}
+
+impl ToMessageValue for BootStage {
+    fn to_value(&self) -> MessageValue {
+        self.name().to_value()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The metrics that the model's etcd members and machines report, accumulated over time.
 
 use defib_engine::observation::{
-    CpuTimes, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample, NodeName, TalosMachine,
+    CpuTimes, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample, MachineMetrics, NodeName,
 };
 use defib_engine::time::MonotonicTime;
 
@@ -92,9 +92,9 @@ impl ClusterModel {
         if node.booted_at == MonotonicTime(0) { start_s - INITIAL_UPTIME_S } else { start_s + node.booted_at.0 / 1_000 }
     }
 
-    pub(super) fn machine_metrics(&self, node: &SimulatedNode) -> TalosMachine {
+    pub(super) fn machine_metrics(&self, node: &SimulatedNode) -> MachineMetrics {
         let counters = &node.counters;
-        TalosMachine {
+        MachineMetrics {
             memory_total_bytes: node.memory_bytes,
             memory_available_bytes: node.memory_available_bytes(self.now),
             boot_time_s: self.boot_time_s(node),

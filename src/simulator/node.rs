@@ -127,6 +127,8 @@ impl NodeFaults {
 pub struct SimulatedNode {
     /// The node's number, starting at one. Also its etcd member ID.
     pub number: u64,
+    /// Whether one process is the kubelet, the API server and etcd, as on k3s.
+    pub is_single_process: bool,
     pub machine: MachineState,
     /// When it last booted.
     pub booted_at: MonotonicTime,
@@ -163,6 +165,7 @@ impl SimulatedNode {
     pub fn healthy(number: u64, now: MonotonicTime) -> SimulatedNode {
         SimulatedNode {
             number,
+            is_single_process: false,
             machine: MachineState::Up,
             booted_at: now,
             etcd: ProcessState::Running(now),
@@ -240,6 +243,10 @@ impl SimulatedNode {
 
     /// Kills the kubelet. Talos restarts it, unless an operator stopped it.
     pub fn kill_kubelet(&mut self, now: MonotonicTime) {
+        if self.is_single_process {
+            self.kill_etcd(now);
+            self.kill_apiserver(now);
+        }
         self.kubelet = ProcessState::Exited(now);
         self.exit_count = 0;
         self.back_off = None;
@@ -311,8 +318,9 @@ impl SimulatedNode {
         if let ProcessState::Exited(at) = self.etcd
             && now.since(at) >= SERVICE_RESTART_DELAY
         {
-            self.etcd =
-                if self.faults.etcd_cannot_start { ProcessState::Exited(now) } else { ProcessState::Running(now) };
+            let is_process_down = self.is_single_process && matches!(self.kubelet, ProcessState::Exited(_));
+            let stays_down = self.faults.etcd_cannot_start || is_process_down;
+            self.etcd = if stays_down { ProcessState::Exited(now) } else { ProcessState::Running(now) };
         }
         if let ProcessState::Exited(at) = self.kubelet
             && now.since(at) >= SERVICE_RESTART_DELAY

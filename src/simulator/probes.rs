@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use defib_engine::action::RestartableContainer;
 use defib_engine::observation::{
-    APISERVER, ApiserverStatus, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog, MachineIdentity, NodeName,
-    PodContainer, PodStartFailure, PodStartProblem, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement,
-    ProbeTarget, TalosService, TalosServices, TimeoutStage, TlsFault, UnknownCause, VipStatus,
+    APISERVER, ApiserverStatus, BootStage, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog, MachineIdentity,
+    NodeName, NodeService, NodeServices, PodContainer, PodStartFailure, PodStartProblem, ProbeData, ProbeFailure,
+    ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget, ServiceRole, TimeoutStage, TlsFault, UnknownCause,
+    VipStatus,
 };
+use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use crate::ClusterModel;
@@ -28,7 +30,7 @@ const SLOW_DISK_DELAY: Duration = Duration::from_millis(600);
 /// and have their own rounds, so stored seeds still give the same result. A new kind is the last row of the table, so
 /// it is one of them.
 pub(super) fn is_newer_than_seeds(kind: ProbeKind) -> bool {
-    kind >= ProbeKind::TalosStage
+    kind >= ProbeKind::BootStage
 }
 
 impl ClusterModel {
@@ -86,21 +88,19 @@ impl ClusterModel {
         }
         let delay = if node.faults.lacks_cpu() { Duration::from_millis(400) } else { Duration::ZERO };
         match kind {
-            ProbeKind::TalosServices => (delay, ProbeOutcome::Healthy(ProbeData::TalosServices(services(node)))),
-            ProbeKind::TalosContainers => {
-                (delay, ProbeOutcome::Healthy(ProbeData::TalosContainers(containers(name, node, self.vip.mode))))
+            ProbeKind::NodeServices => (delay, ProbeOutcome::Healthy(ProbeData::NodeServices(services(node)))),
+            ProbeKind::NodeContainers => {
+                (delay, ProbeOutcome::Healthy(ProbeData::NodeContainers(containers(name, node, self.vip.mode))))
             }
-            ProbeKind::TalosKubeletLog => {
-                (delay, ProbeOutcome::Healthy(ProbeData::TalosKubeletLog(self.kubelet_log(node))))
-            }
-            ProbeKind::TalosDmesg => (delay, ProbeOutcome::Healthy(ProbeData::TalosDmesg(node.kernel_log(self.now)))),
+            ProbeKind::KubeletLog => (delay, ProbeOutcome::Healthy(ProbeData::KubeletLog(self.kubelet_log(node)))),
+            ProbeKind::KernelLog => (delay, ProbeOutcome::Healthy(ProbeData::KernelLog(node.kernel_log(self.now)))),
             ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
                 let (etcd_delay, outcome) = self.probe_etcd(name, node, kind);
                 (delay + etcd_delay, outcome)
             }
             ProbeKind::Apiserver => self.probe_apiserver(name, node, kind),
-            ProbeKind::TalosMachine => {
-                (delay, ProbeOutcome::Healthy(ProbeData::TalosMachine(Box::new(self.machine_metrics(node)))))
+            ProbeKind::MachineMetrics => {
+                (delay, ProbeOutcome::Healthy(ProbeData::MachineMetrics(Box::new(self.machine_metrics(node)))))
             }
             ProbeKind::EtcdMembers if self.etcd.is_serving(name) => {
                 (delay, ProbeOutcome::Healthy(ProbeData::EtcdMembers(self.member_list())))
@@ -124,11 +124,9 @@ impl ClusterModel {
                 (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(ProbeData::EtcdLeaders(self.leaders()))),
                 failed => failed,
             },
-            ProbeKind::TalosStage => {
-                (delay, ProbeOutcome::Healthy(ProbeData::TalosStage(machine_stage(node).to_owned())))
-            }
-            ProbeKind::TalosIdentity => {
-                (delay, ProbeOutcome::Healthy(ProbeData::TalosIdentity(machine_identity(name, node))))
+            ProbeKind::BootStage => (delay, ProbeOutcome::Healthy(ProbeData::BootStage(boot_stage(node)))),
+            ProbeKind::MachineIdentity => {
+                (delay, ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine_identity(name, node))))
             }
             // An API server responds to every other request as it does to `/readyz`.
             _ if kind.spec().requires == ProbeRequirement::Kubernetes => match self.probe_apiserver(name, node, kind) {
@@ -272,13 +270,13 @@ impl ClusterModel {
     }
 }
 
-fn machine_stage(node: &SimulatedNode) -> &'static str {
+fn boot_stage(node: &SimulatedNode) -> BootStage {
     if node.faults.upgrading {
-        "upgrading"
+        BootStage::Upgrading
     } else if node.faults.shuts_down_at.is_some() {
-        "shutting down"
+        BootStage::ShuttingDown
     } else {
-        "running"
+        BootStage::Running
     }
 }
 
@@ -291,13 +289,15 @@ fn expired_certificate() -> ProbeFailure {
     ProbeFailure::Tls { fault: TlsFault::Expired(None), detail: "the certificate has expired".to_owned() }
 }
 
-fn services(node: &SimulatedNode) -> TalosServices {
-    let service = |id: &str, process: ProcessState, healthy: bool| TalosService {
-        id: id.to_owned(),
-        state: if matches!(process, ProcessState::Exited(_)) { "Finished" } else { "Running" }.to_owned(),
-        healthy: Some(healthy),
-        was_healthy: !matches!(process, ProcessState::Exited(_)),
-        ..TalosService::default()
+fn services(node: &SimulatedNode) -> NodeServices {
+    let service = |id: &str, process: ProcessState, healthy: bool| {
+        talos::translate_service(NodeService {
+            id: id.to_owned(),
+            state_name: if matches!(process, ProcessState::Exited(_)) { "Finished" } else { "Running" }.to_owned(),
+            healthy: Some(healthy),
+            was_healthy: !matches!(process, ProcessState::Exited(_)),
+            ..NodeService::default()
+        })
     };
     // When the running kubelet started, or when the last one exited.
     let ran = match node.kubelet {
@@ -306,27 +306,26 @@ fn services(node: &SimulatedNode) -> TalosServices {
     };
     let ran_at =
         Some(UnixMs(START_TIME.0.saturating_add(node.faults.clock_offset_ms)).after(ran.since(MonotonicTime(0))));
-    TalosServices {
-        version: "v1.13.2".to_owned(),
-        services: vec![
-            if node.faults.upgrading {
-                TalosService {
-                    id: "kubelet".to_owned(),
-                    state: "Stopping".to_owned(),
-                    ran_at,
-                    ..TalosService::default()
-                }
-            } else {
-                // The health check only tests whether the main loop runs, which it still does in a wedged kubelet.
-                TalosService {
-                    ran_at,
-                    ..service("kubelet", node.kubelet, !matches!(node.kubelet, ProcessState::Exited(_)))
-                }
-            },
-            service("etcd", node.etcd, node.etcd.is_running()),
-            service("cri", ProcessState::Running(node.booted_at), !node.faults.runtime_hangs),
-        ],
+    let mut services = vec![
+        if node.faults.upgrading {
+            talos::translate_service(NodeService {
+                id: "kubelet".to_owned(),
+                state_name: "Stopping".to_owned(),
+                ran_at,
+                ..NodeService::default()
+            })
+        } else {
+            // The health check only tests whether the main loop runs, which it still does in a wedged kubelet.
+            NodeService { ran_at, ..service("kubelet", node.kubelet, !matches!(node.kubelet, ProcessState::Exited(_))) }
+        },
+        service("etcd", node.etcd, node.etcd.is_running()),
+        service("cri", ProcessState::Running(node.booted_at), !node.faults.runtime_hangs),
+    ];
+    if node.is_single_process {
+        services.retain(|service| service.role != ServiceRole::Etcd);
+        services[0] = NodeService { id: "k3s".to_owned(), role: ServiceRole::AllInOne, ..services[0].clone() };
     }
+    NodeServices { version: "v1.13.2".to_owned(), services }
 }
 
 /// The containers of the static pods. A VIP agent that hangs still has a running container. Talos's own agent has none.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::action::{Action, RestartableContainer, RestartableService};
+use defib_engine::action::{Action, RestartableContainer, RestartableService, VmOperation};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{EngineEvent, StepPermit};
 use defib_engine::interface::record::{StepId, StepOutcome};
@@ -17,6 +17,7 @@ use defib_engine::observation::{
     ClusterId, NodeName, Observation, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeTarget,
     TimeoutStage, UnknownCause,
 };
+use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::schedule::ProbeSchedule;
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -45,6 +46,30 @@ pub struct SimulatedStep {
     pub id: StepId,
     pub node: NodeName,
     pub action: Action,
+    /// See [`SimulatedNode::is_single_process`].
+    pub on_single_process_node: bool,
+}
+
+impl SimulatedStep {
+    /// Whether the step stops or pauses its node's etcd. Invariants use this, not the table that the guards use.
+    pub fn stops_etcd(&self) -> bool {
+        self.stops_everything() || matches!(self.action, Action::ReclaimSpace { .. })
+    }
+
+    /// Whether the step stops its node's API server.
+    pub fn stops_apiserver(&self) -> bool {
+        self.stops_everything()
+            || matches!(self.action, Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. })
+    }
+
+    fn stops_everything(&self) -> bool {
+        match self.action {
+            Action::RebootNode { .. } | Action::ReplaceMember { .. } => true,
+            Action::Vm { operation, .. } => operation == VmOperation::Reset,
+            Action::RestartService { .. } => self.on_single_process_node,
+            _ => false,
+        }
+    }
 }
 
 /// The model and all events in flight to the daemon.
@@ -82,6 +107,7 @@ pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>)
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
     let probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Canary);
     let cluster = ClusterSettings {
+        platform: Platform::Talos,
         nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
         enabled_probes: probes.collect(),
         allowed_playbooks: playbooks
@@ -190,8 +216,13 @@ impl SimulatedWorld {
 
     /// Executes a step. Its outcome follows later as an event.
     pub fn start_step(&mut self, step: &StepPermit) -> SimulatedStep {
-        let simulated =
-            SimulatedStep { id: step.id().clone(), node: step.node().clone(), action: step.action().clone() };
+        let on_single_process_node = self.model.nodes.get(step.node()).is_some_and(|node| node.is_single_process);
+        let simulated = SimulatedStep {
+            id: step.id().clone(),
+            node: step.node().clone(),
+            action: step.action().clone(),
+            on_single_process_node,
+        };
         let (delay, outcome) = self.perform(&simulated);
         self.emit(delay, EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
         simulated

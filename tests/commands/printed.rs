@@ -81,7 +81,7 @@ pub(crate) fn all_commands() -> BTreeMap<String, String> {
             ..TemplateVars::default()
         };
         for rule in diagnosis::ALL_RULES {
-            for step in rule.next_steps.iter().chain(rule.non_talos_steps) {
+            for step in rule.next_steps.iter().chain(rule.kubeadm_steps) {
                 quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule.name));
             }
         }

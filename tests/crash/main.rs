@@ -27,10 +27,11 @@ use defib_engine::interface::record::{JournalBatch, StepOutcome};
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
-    ApiserverStatus, ClusterId, ContainerExit, CrashLoopBackOff, EtcdStatus, ExitCause, KubeletLog, MachineIdentity,
-    Observation, PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath as Way, ProbeTarget,
-    TalosService, TalosServices,
+    ApiserverStatus, BootStage, ClusterId, ContainerExit, CrashLoopBackOff, EtcdStatus, ExitCause, KubeletLog,
+    MachineIdentity, NodeService, NodeServices, Observation, PodContainer, ProbeData, ProbeFailure, ProbeKind,
+    ProbeOutcome, ProbePath as Way, ProbeTarget,
 };
+use defib_engine::platform::talos;
 use defib_engine::state::route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
@@ -155,31 +156,33 @@ impl EnginePorts for CrashingPorts {
 fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
     let dead = faulty && node == "cp1";
     ProbeOutcome::Healthy(match kind {
-        ProbeKind::TalosServices => ProbeData::TalosServices(TalosServices {
+        ProbeKind::NodeServices => ProbeData::NodeServices(NodeServices {
             version: "v1.13.0".to_owned(),
             services: ["kubelet", "etcd"]
-                .map(|id| TalosService {
-                    id: id.to_owned(),
-                    state: "Running".to_owned(),
-                    healthy: Some(true),
-                    ..TalosService::default()
+                .map(|id| {
+                    talos::translate_service(NodeService {
+                        id: id.to_owned(),
+                        state_name: "Running".to_owned(),
+                        healthy: Some(true),
+                        ..NodeService::default()
+                    })
                 })
                 .to_vec(),
         }),
-        ProbeKind::TalosContainers => ProbeData::TalosContainers(vec![PodContainer {
+        ProbeKind::NodeContainers => ProbeData::NodeContainers(vec![PodContainer {
             name: "kube-apiserver".to_owned(),
             pod: format!("kube-system/kube-apiserver-{node}"),
             pod_uid: "1".to_owned(),
             id: "a".to_owned(),
             running: !dead,
         }]),
-        ProbeKind::TalosKubeletLog => {
+        ProbeKind::KubeletLog => {
             let wait = Duration::from_secs(160);
             let back_off =
                 CrashLoopBackOff { length: wait, first_logged_ago: Duration::ZERO, last_logged_ago: Duration::ZERO };
             // A transient cause: no other cause permits a second restart.
             let ended = ContainerExit { cause: ExitCause::Etcd, log_line: String::new(), age: Duration::from_secs(1) };
-            ProbeData::TalosKubeletLog(KubeletLog {
+            ProbeData::KubeletLog(KubeletLog {
                 back_off: dead.then_some(back_off),
                 pod_failure: None,
                 last_exit: dead.then_some(ended),
@@ -192,9 +195,9 @@ fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
         ProbeKind::Apiserver => {
             ProbeData::Apiserver(ApiserverStatus { ready: !faulty, live: true, ..ApiserverStatus::default() })
         }
-        ProbeKind::TalosStage => ProbeData::TalosStage("running".to_owned()),
-        ProbeKind::TalosIdentity => {
-            ProbeData::TalosIdentity(MachineIdentity { host_name: node.to_owned(), ..MachineIdentity::default() })
+        ProbeKind::BootStage => ProbeData::BootStage(BootStage::Running),
+        ProbeKind::MachineIdentity => {
+            ProbeData::MachineIdentity(MachineIdentity { host_name: node.to_owned(), ..MachineIdentity::default() })
         }
         _ => kind.empty_facts(),
     })

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use defib_clusters::observe::ClusterObserver;
-use defib_engine::observation::{EtcdMetrics, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, TalosMachine};
+use defib_engine::observation::{EtcdMetrics, MachineMetrics, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_lab::LabNode;
 use defib_lab::fault::LabFault;
 use defib_lab::layout::ETCD_QUOTA_BYTES;
@@ -51,9 +51,9 @@ async fn etcd_metrics(stage: &E2eContext, node: LabNode) -> EtcdMetrics {
     }
 }
 
-pub(crate) async fn machine_metrics(stage: &E2eContext, node: LabNode) -> TalosMachine {
-    match probe(stage, node, ProbeKind::TalosMachine, None).await {
-        ProbeData::TalosMachine(machine) => *machine,
+pub(crate) async fn machine_metrics(stage: &E2eContext, node: LabNode) -> MachineMetrics {
+    match probe(stage, node, ProbeKind::MachineMetrics, None).await {
+        ProbeData::MachineMetrics(machine) => *machine,
         other => panic!("{other:?}"),
     }
 }
@@ -107,7 +107,7 @@ pub(crate) fn all_metrics_are_read(stage: &E2eContext) {
             assert!(filesystem.mounted_on == "/var" && filesystem.size_bytes > 1 << 30, "{sample:?}");
             assert!(0 < filesystem.available_bytes && filesystem.available_bytes < filesystem.size_bytes, "{sample:?}");
             assert_eq!(sample.watchdog, Some(false), "nobody told this Talos to feed one");
-            let ProbeData::TalosDmesg(log) = probe(stage, node, ProbeKind::TalosDmesg, None).await else {
+            let ProbeData::KernelLog(log) = probe(stage, node, ProbeKind::KernelLog, None).await else {
                 panic!("no kernel log")
             };
             assert!(log.oom_kills.len() <= 64, "{log:?}");

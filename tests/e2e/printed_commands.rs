@@ -40,7 +40,7 @@ pub(crate) fn without_talos(stage: &E2eContext) {
     let wanted = |line: &str| {
         reads.iter().any(|fragment| line.starts_with(fragment)) && !absent.iter().any(|name| line.contains(name))
     };
-    run_commands(stage, |rule| rule.non_talos_steps, wanted);
+    run_commands(stage, |rule| rule.kubeadm_steps, wanted);
 }
 
 fn run_commands(

@@ -71,7 +71,8 @@ pub(crate) fn via_rpc(stage: &E2eContext) {
             else {
                 return false;
             };
-            let is_running = |id| services.service(id).is_some_and(|service| service.is_running());
+            let is_running =
+                |id: &str| services.services.iter().any(|service| service.id == id && service.is_running());
             machine.boot_time_s > before[1] && ["cri", "etcd", "kubelet"].into_iter().all(is_running)
         })
     });
@@ -97,7 +98,7 @@ pub(crate) fn via_operator_request(stage: &E2eContext) {
     // One source of evidence is not enough to take a machine down, and machined checks its etcd every 20 s.
     wait_until("the node's own Talos calls its etcd unhealthy", RECOVERY_TIMEOUT, || {
         let services = stage.in_ops(async || talos_client(stage, node, "reader").services(TIMEOUT).await);
-        services.is_ok_and(|services| services.service("etcd").is_some_and(|etcd| etcd.healthy == Some(false)))
+        services.is_ok_and(|services| services.etcd().is_some_and(|etcd| etcd.healthy == Some(false)))
     });
     // A guard blocks while any machine has booted within five minutes; the command then waits.
     let line = "recover --playbook reboot-hung-etcd --node cp3 --yes --confirm cp3 --wait 6m --output json";

@@ -42,7 +42,10 @@ pub(crate) fn reads_node_state(stage: &E2eContext) {
         let services = talos.services(TIMEOUT).await.unwrap();
         assert!(services.version.starts_with('v'), "{services:?}");
         for id in ["apid", "containerd", "cri", "etcd", "kubelet"] {
-            assert!(services.service(id).is_some_and(|service| service.is_running()), "{id}: {services:?}");
+            assert!(
+                services.services.iter().any(|service| service.id == id && service.is_running()),
+                "{id}: {services:?}"
+            );
         }
         let containers = talos.containers(TIMEOUT).await.unwrap();
         let apiserver =
@@ -134,7 +137,7 @@ pub(crate) fn kubelet_log(stage: &E2eContext) {
 /// Returns the kubelet's service state as Talos reports it.
 async fn kubelet_state(talos: &TalosClient) -> String {
     let services = talos.services(TIMEOUT).await.unwrap();
-    services.service("kubelet").unwrap().state.clone()
+    services.kubelet().unwrap().state_name.clone()
 }
 
 /// Waits until Talos reports this state for the kubelet.
@@ -254,7 +257,7 @@ pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
             let mut killed = None;
             while let Some(event) = events.recv().await {
                 let EngineEvent::Observed(observation) = event else { continue };
-                let ProbeOutcome::Healthy(ProbeData::TalosContainers(containers)) = &observation.outcome else {
+                let ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) = &observation.outcome else {
                     continue;
                 };
                 let running = containers

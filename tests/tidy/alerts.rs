@@ -48,8 +48,8 @@ fn write_alert(text: &mut String, rule: &DiagnosisRule) {
         summary.replace('\'', "''")
     );
     // An alert cannot know whether the cluster runs Talos.
-    let both = [&["On Talos:"], rule.next_steps, &["Without Talos:"], rule.non_talos_steps].concat();
-    for step in if rule.non_talos_steps.is_empty() { rule.next_steps } else { &both } {
+    let both = [&["On Talos:"], rule.next_steps, &["Without Talos:"], rule.kubeadm_steps].concat();
+    for step in if rule.kubeadm_steps.is_empty() { rule.next_steps } else { &both } {
         let _ = writeln!(text, "            {}", TemplateVars::default().render(step));
     }
     let _ = writeln!(text, "          runbook_url: {RUNBOOK_URL}{name}");

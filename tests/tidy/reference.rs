@@ -9,6 +9,7 @@ use defib_engine::check::{GUARDS, REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 use defib_engine::finding::RuleScope;
 use defib_engine::observation::PROBES;
+use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::ledger::{
     DISRUPTION_SPACING, EXHAUSTION_RUNS, EXHAUSTION_WINDOW, INEFFECTIVE_RUN_BACKOFF, LONGEST_WINDOW,
@@ -47,9 +48,9 @@ fn write_findings(page: &mut String) {
         for step in *next {
             let _ = writeln!(page, "{}", fill(step));
         }
-        if rule.steps(false) != *next {
+        if rule.steps(Platform::Kubeadm) != *next {
             page.push_str("\nWithout Talos, such as on kubeadm:\n\n");
-            for step in rule.steps(false) {
+            for step in rule.steps(Platform::Kubeadm) {
                 let _ = writeln!(page, "{}", fill(step));
             }
         }

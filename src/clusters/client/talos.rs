@@ -31,8 +31,9 @@ use std::time::Duration;
 
 use defib_engine::action::{MIN_RESTART_TIMEOUT, RebootMode};
 use defib_engine::observation::{
-    EtcdMember, EtcdMembers, EtcdStatus, PodContainer, ProbeFailure, TalosService, TalosServices, TimeoutStage,
+    EtcdMember, EtcdMembers, EtcdStatus, NodeService, NodeServices, PodContainer, ProbeFailure, TimeoutStage,
 };
+use defib_engine::platform::talos;
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_detail;
 use defib_system::awake_time;
@@ -177,7 +178,7 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn services(&self, timeout: Duration) -> Result<TalosServices, ProbeError> {
+    pub async fn services(&self, timeout: Duration) -> Result<NodeServices, ProbeError> {
         let request = |mut machine: MachineServiceClient<TalosTransport>| async move {
             let mut list_client = machine.clone().max_decoding_message_size(LIST_BYTES_MAX);
             let version = async { Ok(machine.version(wire::Empty {}).await?.into_inner()) };
@@ -187,7 +188,7 @@ impl TalosClient {
         let list = single_message(list.into_inner().messages, |list| list.metadata.as_ref())?;
         let version = single_message(version.messages, |version| version.metadata.as_ref())?;
         let version = sanitize_detail(&version.version.unwrap_or_default().tag);
-        Ok(TalosServices { version, services: list.services.into_iter().take(ITEMS_MAX).map(parse_service).collect() })
+        Ok(NodeServices { version, services: list.services.into_iter().take(ITEMS_MAX).map(parse_service).collect() })
     }
 
     /// Returns the ready sandboxes of the pods in `kube-system` and their containers, including exited ones.
@@ -507,7 +508,7 @@ fn classify_action_error(error: ProbeError) -> TalosActionError {
     if refusal::is_refusal(&error) { TalosActionError::Refused(error) } else { TalosActionError::OutcomeUnknown(error) }
 }
 
-fn parse_service(info: wire::ServiceInfo) -> TalosService {
+fn parse_service(info: wire::ServiceInfo) -> NodeService {
     let healthy = match info.health {
         Some(health) if !health.unknown => Some(health.healthy),
         _ => None,
@@ -524,14 +525,15 @@ fn parse_service(info: wire::ServiceInfo) -> TalosService {
     let last_event = newest.map(|event| sanitize_detail(&event.msg)).unwrap_or_default();
     let mut this_run = events.iter().rev().take_while(|event| event.state == "Running");
     let was_healthy = this_run.any(|event| event.msg == "Health check successful");
-    TalosService {
+    talos::translate_service(NodeService {
         was_healthy,
         id: sanitize_detail(&info.id),
-        state: sanitize_detail(&info.state),
+        state_name: sanitize_detail(&info.state),
         healthy,
         ran_at: stopped_at.or(started_at).map(UnixMs),
         last_event,
-    }
+        ..NodeService::default()
+    })
 }
 
 fn timestamp_to_unix_ms(stamp: wire::Timestamp) -> Option<i64> {

@@ -12,7 +12,7 @@ use defib_transport::ProbeError;
 use crate::client::talos::TalosActionError;
 
 /// Why a step stopped.
-pub(super) enum StepError {
+pub(crate) enum StepError {
     /// The step failed, and nothing is in progress any more.
     Failed(String),
     /// The other side refused, and did nothing.

@@ -58,7 +58,7 @@ impl AdaptiveTimeout {
             ProbeKind::Apiserver | ProbeKind::Vip => {
                 ProbeDeadlines { first_response: self.first_response_timeout(total), total }
             }
-            ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::TalosServices | ProbeKind::Canary => {
+            ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::NodeServices | ProbeKind::Canary => {
                 ProbeDeadlines::uniform(self.first_response_timeout(total))
             }
             _ => ProbeDeadlines::uniform(total),

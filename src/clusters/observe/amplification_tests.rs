@@ -110,7 +110,7 @@ async fn child_probes_under_memory_limit() {
         }
         for (_, kind, outcome) in probes.join_all().await {
             // Log chunks contain no lists: an empty chunk is an empty log.
-            let is_log = matches!(kind, ProbeKind::TalosKubeletLog | ProbeKind::TalosDmesg);
+            let is_log = matches!(kind, ProbeKind::KubeletLog | ProbeKind::KernelLog);
             // No gRPC request is sent for these: without a lease, no worker is known.
             let sends_no_grpc = matches!(kind, ProbeKind::Certificates | ProbeKind::Workers)
                 || outcome == ProbeOutcome::Unknown(UnknownCause::NoCredential);

@@ -13,5 +13,4 @@ pub mod logs;
 pub mod network_check;
 pub mod port;
 pub mod snapshots;
-pub mod talos;
 pub mod vip;

@@ -167,7 +167,7 @@ impl ProbeScheduler {
         let probes: Vec<_> = observer.probe_requests().into_iter().map(|(target, _, kind)| (target, kind)).collect();
         let intervals = probes.iter().map(|(_, kind)| kind.interval()).collect();
         let initial_state =
-            |kind| ScheduledProbeState { paused: kind == ProbeKind::TalosKubeletLog, ..ScheduledProbeState::default() };
+            |kind| ScheduledProbeState { paused: kind == ProbeKind::KubeletLog, ..ScheduledProbeState::default() };
         ProbeScheduler {
             index_by_probe: probes.iter().cloned().enumerate().map(|(index, probe)| (probe, index)).collect(),
             states: probes.iter().map(|(_, kind)| initial_state(*kind)).collect(),
@@ -218,7 +218,7 @@ impl ProbeScheduler {
     /// Records a finished probe. Returns its index if it was requested again meanwhile.
     fn on_finished(&mut self, finished: FinishedProbe, now: defib_engine::time::MonotonicTime) -> Option<usize> {
         if let Some(apiserver_running) = finished.apiserver_running {
-            let log = (self.probes[finished.index].0.clone(), ProbeKind::TalosKubeletLog);
+            let log = (self.probes[finished.index].0.clone(), ProbeKind::KubeletLog);
             if let Some(&log) = self.index_by_probe.get(&log) {
                 if self.states[log].paused && !apiserver_running {
                     self.schedule.expedite(log, now);
@@ -236,7 +236,7 @@ impl ProbeScheduler {
 /// Whether the API server's container runs, if this observation shows it.
 fn is_apiserver_running(observation: &Observation) -> Option<bool> {
     match &observation.outcome {
-        ProbeOutcome::Healthy(ProbeData::TalosContainers(containers)) => Some(is_sole_apiserver_running(containers)),
+        ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => Some(is_sole_apiserver_running(containers)),
         _ => None,
     }
 }
@@ -259,8 +259,8 @@ mod tests {
 
     /// Index 0 is the container probe and index 1 the kubelet log. The first runs are over.
     fn test_scheduler() -> ProbeScheduler {
-        let probes = vec![probe(ProbeKind::TalosContainers), probe(ProbeKind::TalosKubeletLog)];
-        let mut schedule = ProbeSchedule::new(vec![ProbeKind::TalosContainers.interval(); 2], 1, MonotonicTime(0));
+        let probes = vec![probe(ProbeKind::NodeContainers), probe(ProbeKind::KubeletLog)];
+        let mut schedule = ProbeSchedule::new(vec![ProbeKind::NodeContainers.interval(); 2], 1, MonotonicTime(0));
         while schedule.take_due(MonotonicTime(1_000)).is_some() {}
         let state = |paused| ScheduledProbeState { paused, ..ScheduledProbeState::default() };
         let index_by_probe = probes.iter().cloned().enumerate().map(|(index, probe)| (probe, index)).collect();
@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn watch_change_triggers_probe_only_after_cached_result() {
         let mut scheduler = test_scheduler();
-        let containers = probe(ProbeKind::TalosContainers);
+        let containers = probe(ProbeKind::NodeContainers);
         for (cached, due) in [(true, Some(0)), (false, None)] {
             scheduler.on_finished(FinishedProbe { index: 0, apiserver_running: None, cached }, MonotonicTime(1_100));
             scheduler.on_watch_change(&containers, MonotonicTime(1_200));
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn coalesces_requests_for_in_flight_probe() {
         let mut scheduler = test_scheduler();
-        let log = probe(ProbeKind::TalosKubeletLog);
+        let log = probe(ProbeKind::KubeletLog);
         assert_eq!(scheduler.try_start_requested(&log), Some(1));
         assert_eq!(scheduler.try_start_requested(&log), None);
         assert_eq!(scheduler.try_start_requested(&log), None);
@@ -339,8 +339,8 @@ mod tests {
             (vec![], false),
         ];
         for (containers, apiserver_running) in cases {
-            let (target, kind) = probe(ProbeKind::TalosContainers);
-            let outcome = ProbeOutcome::Healthy(ProbeData::TalosContainers(containers));
+            let (target, kind) = probe(ProbeKind::NodeContainers);
+            let outcome = ProbeOutcome::Healthy(ProbeData::NodeContainers(containers));
             let path = ProbePath::Talos;
             let mut observation =
                 Observation { target, path, kind, sent_at: MonotonicTime(0), finished_at: MonotonicTime(0), outcome };

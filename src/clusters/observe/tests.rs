@@ -151,7 +151,7 @@ async fn unconfigured_or_unreadable_probe_is_unknown_with_local_cause() {
     let fixture = TlsFixture::new();
     let observer = ClusterObserver::new(&[cluster_config(&fixture, 1)], &[], Clock::start());
     let elsewhere = ProbeTarget::Vip("elsewhere".to_owned());
-    for (target, kind) in [(elsewhere, ProbeKind::Vip), (cp1_target(), ProbeKind::TalosServices)] {
+    for (target, kind) in [(elsewhere, ProbeKind::Vip), (cp1_target(), ProbeKind::NodeServices)] {
         let observation = observer.probe(&target, kind).await;
         assert!(matches!(observation.outcome, ProbeOutcome::Unknown(UnknownCause::LocalError(_))), "{observation:?}");
     }
@@ -252,7 +252,7 @@ async fn kubelet_log_is_probed_only_on_request_until_container_exits() {
     let (_unresponsive, address) = listen().await;
     let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
     let mut running = start_observer(observer);
-    let kind = ProbeKind::TalosKubeletLog;
+    let kind = ProbeKind::KubeletLog;
     let result = tokio::time::timeout(Duration::from_millis(1_500), running.next_observation(kind)).await;
     assert!(result.is_err(), "{result:?}");
     running.probe_requests.send((cp1_target(), kind)).await.unwrap();

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    APISERVER, CONTROLLER_MANAGER, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbePath,
+    APISERVER, BootStage, CONTROLLER_MANAGER, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbePath,
     ProbeTarget, SCHEDULER,
 };
 use defib_engine::time::MonotonicTime;
@@ -31,21 +31,18 @@ use crate::client::talos::watch::{WatchEvent, WatchSource};
 
 /// Each watch, and the probe kinds whose cached responses it invalidates.
 const WATCHES: [(WatchSource, &[ProbeKind]); 8] = [
-    (WatchSource::Services, &[ProbeKind::TalosServices, ProbeKind::TalosContainers]),
-    (WatchSource::RuntimeLog, &[ProbeKind::TalosContainers]),
-    (WatchSource::StaticPods, &[ProbeKind::TalosContainers]),
-    (WatchSource::KernelLog, &[ProbeKind::TalosDmesg]),
-    (WatchSource::Stage, &[ProbeKind::TalosStage]),
-    (WatchSource::HostName, &[ProbeKind::TalosIdentity]),
-    (WatchSource::Addresses, &[ProbeKind::TalosIdentity]),
-    (WatchSource::EtcdMember, &[ProbeKind::TalosIdentity]),
+    (WatchSource::Services, &[ProbeKind::NodeServices, ProbeKind::NodeContainers]),
+    (WatchSource::RuntimeLog, &[ProbeKind::NodeContainers]),
+    (WatchSource::StaticPods, &[ProbeKind::NodeContainers]),
+    (WatchSource::KernelLog, &[ProbeKind::KernelLog]),
+    (WatchSource::Stage, &[ProbeKind::BootStage]),
+    (WatchSource::HostName, &[ProbeKind::MachineIdentity]),
+    (WatchSource::Addresses, &[ProbeKind::MachineIdentity]),
+    (WatchSource::EtcdMember, &[ProbeKind::MachineIdentity]),
 ];
 
 /// What containerd logs when a container starts or exits.
 const CONTAINER_EVENT_PATTERNS: [&str; 4] = ["StartContainer", "StopPodSandbox", "shim disconnected", "exit event"];
-/// The services without which a control plane does not work.
-const ESSENTIAL_SERVICES: [&str; 4] = ["containerd", "cri", "etcd", "kubelet"];
-
 /// A log may report a change shortly before the API shows it, so a response within this time is not reused.
 const CHANGE_VISIBILITY_DELAY: Duration = Duration::from_secs(1);
 /// How long a node counts as faulty after a probe saw a fault.
@@ -123,8 +120,8 @@ impl TalosWatchCache {
     pub(super) fn ensure_watches(&self) {
         let mut state = locked(&self.state);
         let now = self.clock.tick();
-        let stage = state.responses.get(&ProbeKind::TalosStage);
-        let is_running = matches!(stage, Some((_, ProbeData::TalosStage(stage))) if stage == "running");
+        let stage = state.responses.get(&ProbeKind::BootStage);
+        let is_running = matches!(stage, Some((_, ProbeData::BootStage(BootStage::Running))));
         for (source, kinds) in WATCHES {
             let restart_delay = match state.watches.get(&source) {
                 Some(watch) if is_running && watch.is_open() => None,
@@ -181,9 +178,9 @@ impl TalosWatchCache {
 impl WatchCacheState {
     fn valid_response(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&(MonotonicTime, ProbeData)> {
         let response @ (sent, _) = self.responses.get(&kind)?;
-        let heartbeat = ProbeKind::TalosMachine;
+        let heartbeat = ProbeKind::MachineMetrics;
         let unresponsive = now.since(self.last_response_at) > heartbeat.interval() + heartbeat.deadline();
-        let faulty = now < self.faulty_until && matches!(kind, ProbeKind::TalosServices | ProbeKind::TalosContainers);
+        let faulty = now < self.faulty_until && matches!(kind, ProbeKind::NodeServices | ProbeKind::NodeContainers);
         let is_quiet = |source: &WatchSource| {
             let Some(watch) = self.watches.get(source) else { return false };
             let quiet_since = *locked(&watch.quiet_since);
@@ -201,9 +198,9 @@ impl WatchCacheState {
             self.faulty_until = *at + FAULT_WINDOW;
         }
         match (kind, outcome) {
-            (ProbeKind::TalosMachine, ProbeOutcome::Healthy(_)) => self.last_response_at = *at,
+            (ProbeKind::MachineMetrics, ProbeOutcome::Healthy(_)) => self.last_response_at = *at,
             (
-                ProbeKind::TalosMachine | ProbeKind::TalosServices,
+                ProbeKind::MachineMetrics | ProbeKind::NodeServices,
                 ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_),
             ) => {
                 return !std::mem::take(&mut self.responses).is_empty();
@@ -259,11 +256,11 @@ fn is_relevant_event(source: WatchSource, event: WatchEvent<'_>) -> bool {
 fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
     match outcome {
         ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.ready,
-        ProbeOutcome::Healthy(ProbeData::TalosServices(services)) => ESSENTIAL_SERVICES
-            .iter()
-            .filter_map(|id| services.service(id))
+        ProbeOutcome::Healthy(ProbeData::NodeServices(services)) => services
+            .etcd_and_kubelet()
+            .chain(services.runtimes())
             .any(|service| !service.is_running() || service.healthy == Some(false)),
-        ProbeOutcome::Healthy(ProbeData::TalosContainers(containers)) => {
+        ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => {
             [APISERVER, CONTROLLER_MANAGER, SCHEDULER].iter().any(|name| {
                 let matching = || containers.iter().filter(|container: &&PodContainer| container.name == *name);
                 matching().next().is_some() && !matching().any(|container| container.running)
@@ -278,13 +275,13 @@ fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
 mod tests {
     use defib_engine::observation::ProbeFailure;
     use defib_engine::observation::ProbeKind::{
-        Apiserver, TalosContainers, TalosDmesg, TalosIdentity, TalosMachine, TalosServices, TalosStage,
+        Apiserver, BootStage, KernelLog, MachineIdentity, MachineMetrics, NodeContainers, NodeServices,
     };
 
     use super::*;
     use crate::client::disconnect::OnDisconnect;
 
-    const WATCHED_KINDS: [ProbeKind; 5] = [TalosServices, TalosContainers, TalosDmesg, TalosStage, TalosIdentity];
+    const WATCHED_KINDS: [ProbeKind; 5] = [NodeServices, NodeContainers, KernelLog, BootStage, MachineIdentity];
 
     fn open_watch(restart_delay: Duration) -> ActiveWatch {
         let connection = OnDisconnect::default().notifier();
@@ -303,7 +300,7 @@ mod tests {
         fn all_cached() -> WatchCacheState {
             let watches = WATCHES.iter().map(|(source, _)| (*source, open_watch(RESTART_DELAY_RANGE.0))).collect();
             let mut state = WatchCacheState { watches, ..WatchCacheState::default() };
-            WATCHED_KINDS.into_iter().chain([TalosMachine]).for_each(|kind| state.succeed_at(5, kind));
+            WATCHED_KINDS.into_iter().chain([MachineMetrics]).for_each(|kind| state.succeed_at(5, kind));
             state
         }
 
@@ -339,19 +336,19 @@ mod tests {
     #[tokio::test]
     async fn cached_response_keeps_request_time_until_it_expires() {
         let mut state = WatchCacheState::all_cached();
-        state.succeed_at(60, TalosMachine);
-        assert_eq!(state.valid_response(TalosStage, MonotonicTime(64_000)).unwrap().0, MonotonicTime(5_000));
+        state.succeed_at(60, MachineMetrics);
+        assert_eq!(state.valid_response(BootStage, MonotonicTime(64_000)).unwrap().0, MonotonicTime(5_000));
         assert_eq!(state.uncached_at(64), []);
-        assert_eq!(state.uncached_at(65), [TalosServices, TalosContainers]);
+        assert_eq!(state.uncached_at(65), [NodeServices, NodeContainers]);
     }
 
     #[tokio::test]
     async fn change_invalidates_cache_until_it_is_visible() {
         let mut state = WatchCacheState::all_cached();
         *locked(&state.watches[&WatchSource::RuntimeLog].quiet_since) = Some(MonotonicTime(7_000));
-        state.succeed_at(7, TalosContainers);
-        assert_eq!(state.uncached_at(12), [TalosContainers]);
-        state.succeed_at(12, TalosContainers);
+        state.succeed_at(7, NodeContainers);
+        assert_eq!(state.uncached_at(12), [NodeContainers]);
+        state.succeed_at(12, NodeContainers);
         assert_eq!(state.uncached_at(17), []);
     }
 
@@ -361,19 +358,19 @@ mod tests {
         assert_eq!((state.uncached_at(18), state.uncached_at(19)), (vec![], WATCHED_KINDS.to_vec()));
         state.watches[&WatchSource::Addresses].connection.suppress();
         *locked(&state.watches[&WatchSource::Stage].quiet_since) = None;
-        assert_eq!(state.uncached_at(6), [TalosStage, TalosIdentity]);
-        assert!(state.record_at(7, TalosMachine, ProbeOutcome::Unhealthy(ProbeFailure::Refused)));
+        assert_eq!(state.uncached_at(6), [BootStage, MachineIdentity]);
+        assert!(state.record_at(7, MachineMetrics, ProbeOutcome::Unhealthy(ProbeFailure::Refused)));
         assert_eq!(state.uncached_at(7), WATCHED_KINDS);
     }
 
     #[tokio::test]
     async fn fault_disables_cache_for_services_and_containers() {
         let dead = PodContainer { name: SCHEDULER.to_owned(), ..PodContainer::default() };
-        let dead = ProbeOutcome::Healthy(ProbeData::TalosContainers(vec![dead]));
-        for (kind, outcome) in [(Apiserver, ProbeOutcome::Unhealthy(ProbeFailure::Refused)), (TalosContainers, dead)] {
+        let dead = ProbeOutcome::Healthy(ProbeData::NodeContainers(vec![dead]));
+        for (kind, outcome) in [(Apiserver, ProbeOutcome::Unhealthy(ProbeFailure::Refused)), (NodeContainers, dead)] {
             let mut state = WatchCacheState::all_cached();
             state.record_at(6, kind, outcome);
-            assert_eq!(state.uncached_at(11), [TalosServices, TalosContainers]);
+            assert_eq!(state.uncached_at(11), [NodeServices, NodeContainers]);
             assert_eq!(state.uncached_at(16), []);
         }
     }

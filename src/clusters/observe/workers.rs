@@ -37,7 +37,7 @@ const MAX_NODE_READS: usize = 4;
 /// Interval at which an unstable worker's details are refreshed from etcd and the hypervisor.
 const DETAILS_TTL: Duration = Duration::from_secs(25);
 /// A control plane node is healthy if its newest probes of these kinds were.
-const HEALTH_PROBE_KINDS: [ProbeKind; 3] = [ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::TalosServices];
+const HEALTH_PROBE_KINDS: [ProbeKind; 3] = [ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::NodeServices];
 
 /// The newest probe of each cluster, for the log receiver. A reload creates new probes.
 static WORKER_PROBES: Mutex<BTreeMap<String, Weak<WorkersProbe>>> = Mutex::new(BTreeMap::new());

@@ -221,9 +221,9 @@ pub fn lint_playbook(playbook: &Playbook, thresholds: &ThresholdOverrides) -> Ve
 /// because a playbook that a released version accepted has to stay valid.
 fn detection_delay(kind: ProbeKind) -> Duration {
     match kind {
-        ProbeKind::TalosMachine => kind.interval() / 2,
+        ProbeKind::MachineMetrics => kind.interval() / 2,
         // A watch reports a change at once.
-        ProbeKind::TalosIdentity => Duration::ZERO,
+        ProbeKind::MachineIdentity => Duration::ZERO,
         _ => kind.interval(),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use defib_config::Config;
+use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::proof::PlaybookProof;
 use defib_journal::{heartbeat, writer_pid};
@@ -41,7 +42,8 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
         None => WatchedCluster { name: incident.cluster.clone(), ..WatchedCluster::default() },
     };
     // The simulated machines run Talos.
-    let watched = WatchedCluster { talos: watched.talos || incident.is_model, ..watched };
+    let platform = if incident.is_model { Platform::Talos } else { watched.platform };
+    let watched = WatchedCluster { platform, ..watched };
     let context = watched.text_context(config.mode);
     let harmless = playbooks
         .iter()

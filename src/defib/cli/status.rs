@@ -8,6 +8,7 @@ use std::time::Duration;
 use defib_config::Config;
 use defib_engine::interface::record::RunOutcome;
 use defib_engine::interface::settings::OperatingMode;
+use defib_engine::platform::Platform;
 use defib_journal::{JournalReader, RecordRow, heartbeat};
 use defib_presentation::api::{ClusterStateJson, WatchedCluster};
 use defib_presentation::history::{ClusterHistory, JournalHistory, RecordStamp};
@@ -187,7 +188,8 @@ fn states_from_journal(
     }
     let to_state = |watched: WatchedCluster| {
         // The simulated machines run Talos.
-        let watched = WatchedCluster { talos: watched.talos || history.simulated, ..watched };
+        let platform = if history.simulated { Platform::Talos } else { watched.platform };
+        let watched = WatchedCluster { platform, ..watched };
         let state = history.cluster(&watched.name).state_at(
             watched.text_context(OperatingMode::Observe),
             has_network_checks || history.simulated,
@@ -308,10 +310,11 @@ mod tests {
     const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: No finding is open.";
 
     /// Renders these rows (newest first) and collapses the output into one line.
-    fn rendered(rows: &[RecordRow], talos: bool) -> String {
+    fn rendered(rows: &[RecordRow], platform: Platform) -> String {
         let nodes = vec!["cp1".to_owned(), "cp2".to_owned()];
         let addresses = vec!["192.0.2.1".to_owned()];
-        let watched = WatchedCluster { name: "prod".to_owned(), nodes, addresses, talos, ..WatchedCluster::default() };
+        let watched =
+            WatchedCluster { name: "prod".to_owned(), nodes, addresses, platform, ..WatchedCluster::default() };
         let history = JournalHistory::from_rows(rows.iter().rev());
         let lines = render_clusters(
             states_from_journal(&history, vec![watched], false, 9),
@@ -327,8 +330,8 @@ mod tests {
         let hung = json!({"finding": "etcd-member-hung", "scope": "cp1", "change": "raised"});
         let incident = json!({"incident": "I-1", "state": "open", "root": "etcd-member-hung", "root_scope": "cp1", "findings": [hung]});
         let rows = [row(2, "incident", incident), row(1, "finding", hung)];
-        assert!(rendered(&rows, false).contains("`crictl stop"));
-        assert!(rendered(&rows, true).contains("`talosctl -n 192.0.2.1 dmesg`"));
+        assert!(rendered(&rows, Platform::Kubeadm).contains("`crictl stop"));
+        assert!(rendered(&rows, Platform::Talos).contains("`talosctl -n 192.0.2.1 dmesg`"));
     }
 
     #[test]
@@ -348,9 +351,12 @@ mod tests {
             row(2, "finding", finding("raised")),
             row(1, "start", json!({"mode": "act"})),
         ];
-        assert!(rendered(&rows, true).starts_with(NOTHING_OPEN) && !rendered(&rows, true).contains('✓'));
+        assert!(
+            rendered(&rows, Platform::Talos).starts_with(NOTHING_OPEN)
+                && !rendered(&rows, Platform::Talos).contains('✓')
+        );
         rows.remove(0);
-        let text = rendered(&rows, true);
+        let text = rendered(&rows, Platform::Talos);
         assert!(text.starts_with("✗ OUTAGE prod") && text.contains("cannot be reached at the VIP"), "{text}");
     }
 
@@ -358,9 +364,12 @@ mod tests {
     fn route_survives_restart_until_reverted() {
         let route = |direct| json!({"direct": direct, "ready": ["cp2"], "text": "direct to cp2: lost"});
         let mut rows = vec![row(3, "start", json!({"mode": "observe"})), row(2, "route", route(true))];
-        assert!(rendered(&rows, true).contains("route the API works at cp2"));
+        assert!(rendered(&rows, Platform::Talos).contains("route the API works at cp2"));
         rows.insert(0, row(4, "route", route(false)));
-        assert!(rendered(&rows, true).starts_with(NOTHING_OPEN) && !rendered(&rows, true).contains("route"));
+        assert!(
+            rendered(&rows, Platform::Talos).starts_with(NOTHING_OPEN)
+                && !rendered(&rows, Platform::Talos).contains("route")
+        );
     }
 
     #[test]
@@ -368,9 +377,10 @@ mod tests {
         let harm = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
         let ack = |node: &str| json!({"command": "ack", "playbook": "restart-kubelet", "node": node, "by": "ann"});
         let mut rows = vec![row(3, "start", json!({"mode": "act"})), row(2, "harm", harm)];
-        let shows_harm = |rows: &[RecordRow]| rendered(rows, true).contains("HAS STOPPED ACTING");
+        let shows_harm = |rows: &[RecordRow]| rendered(rows, Platform::Talos).contains("HAS STOPPED ACTING");
         assert!(
-            shows_harm(&rows) && rendered(&rows, true).contains("`defib ack --cluster prod --playbook restart-kubelet")
+            shows_harm(&rows)
+                && rendered(&rows, Platform::Talos).contains("`defib ack --cluster prod --playbook restart-kubelet")
         );
         rows.insert(0, row(4, "command", ack("cp2")));
         assert!(shows_harm(&rows), "another node's");
@@ -387,7 +397,11 @@ mod tests {
             row(1, "start", json!({"mode": "act"})),
         ];
         assert_eq!(JournalHistory::from_rows(rows.iter().rev()).mode, "observe");
-        assert!(rendered(&rows, true).contains("R-1 done: the API server is ready"), "{}", rendered(&rows, true));
+        assert!(
+            rendered(&rows, Platform::Talos).contains("R-1 done: the API server is ready"),
+            "{}",
+            rendered(&rows, Platform::Talos)
+        );
     }
 
     #[test]
@@ -414,6 +428,6 @@ mod tests {
             Vec::from_iter(harms_in("a").chain(harms_in("b")))
         };
         assert_eq!((harms(&rows[1..]), harms(&rows)), (vec!["b reboot n".to_owned()], Vec::new()));
-        assert!(rendered(&rows[1..], true).contains("`defib ack --cluster b --playbook reboot --node n`"));
+        assert!(rendered(&rows[1..], Platform::Talos).contains("`defib ack --cluster b --playbook reboot --node n`"));
     }
 }

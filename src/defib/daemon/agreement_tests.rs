@@ -12,6 +12,7 @@ use defib_engine::interface::saved::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{NewRecord, RecordBody, RecordRow, records};
@@ -61,7 +62,14 @@ fn test_cluster() -> WatchedCluster {
     let nodes = numbered("cp");
     let addresses = numbered("192.0.2.");
     let vip = Some("192.0.2.100:6443".to_owned());
-    WatchedCluster { name: CLUSTER.to_owned(), nodes, addresses, vip, talos: true, ..WatchedCluster::default() }
+    WatchedCluster {
+        name: CLUSTER.to_owned(),
+        nodes,
+        addresses,
+        vip,
+        platform: Platform::Talos,
+        ..WatchedCluster::default()
+    }
 }
 
 /// Returns the engine's settings for a story, with every playbook allowed that defib may run by itself.

@@ -25,6 +25,7 @@ use defib_engine::interface::event::{EngineEvent, ObserverHealth, StepPermit};
 use defib_engine::interface::saved::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
+use defib_engine::platform::Platform;
 use defib_engine::state::route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_journal::body::StartBody;
@@ -376,7 +377,7 @@ fn hub_settings(settings: &FleetSettings) -> HubSettings {
         addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}")).collect(),
         servers: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}:6443")).collect(),
         vip: Some(SIMULATED_VIP.to_owned()),
-        talos: true,
+        platform: Platform::Talos,
         allowed_playbooks: cluster.allowed_playbooks.iter().cloned().collect(),
         has_other_clusters: settings.clusters.len() > 1,
         owner: None,

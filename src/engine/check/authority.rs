@@ -3,7 +3,8 @@
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
 use crate::action::Action;
 use crate::interface::settings::OperatingMode;
-use crate::observation::ProbeKind;
+use crate::observation::{CredentialInfo, ProbeKind};
+use crate::platform::talos;
 use crate::reason::{ReasonMessage, reason};
 use crate::safety::blocker::AUTHORITY_GUARD;
 use crate::safety::pause::PauseKind;
@@ -19,31 +20,23 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let allowed = check_operator_permission(ctx)?;
-    check_talos_role(ctx)?;
+    check_node_access(ctx)?;
     Ok(allowed)
 }
 
-/// A request that Talos rejects would still count against the limits.
-fn check_talos_role(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
-    let role = match ctx.playbook.mutating_step() {
-        Some(Action::ReplaceMember { .. }) => "os:admin",
-        Some(
-            Action::RestartService { .. }
-            | Action::StartService { .. }
-            | Action::RestartContainer { .. }
-            | Action::RebootNode { .. },
-        ) => "os:operator",
-        _ => return Ok(()),
-    };
-    let talos = ctx.view.credentials().unwrap_or_default().iter().find(|credential| credential.purpose == "talos");
-    let roles = talos.map(|talos| talos.groups.as_slice()).unwrap_or_default();
-    if roles.is_empty() || roles.iter().any(|granted| granted == role || granted == "os:admin") {
-        return Ok(());
-    }
-    CHECK.block(
-        reason!("defib's talosconfig has the role {has}, and this repair needs {role}", has = roles.join(", "), role),
-        UnblockCondition::OperatorChange,
-    )
+/// Checks that defib's credential allows the action. A request that the node rejects would still count against the
+/// limits.
+fn check_node_access(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let Some(required) = ctx.playbook.mutating_step().and_then(Action::required_access) else { return Ok(()) };
+    let credentials = ctx.view.credentials().unwrap_or_default();
+    let is_too_weak = |credential: &&CredentialInfo| credential.node_access.is_some_and(|access| access < required);
+    let Some(credential) = credentials.iter().find(is_too_weak) else { return Ok(()) };
+    let reason = reason!(
+        "defib's talosconfig has the role {has}, and this repair needs {role}",
+        has = credential.groups.join(", "),
+        role = talos::role_name(required)
+    );
+    CHECK.block(reason, UnblockCondition::OperatorChange)
 }
 
 fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {

@@ -1,7 +1,7 @@
 //! Requirement: enough of the kubelet's back-off is left, so that a restart saves time.
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
-use crate::observation::{ProbeKind, ProbeTarget, TalosServices};
+use crate::observation::{NodeServices, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -13,25 +13,25 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let kinds = [ProbeKind::TalosServices, ProbeKind::TalosContainers, ProbeKind::TalosKubeletLog];
+    let kinds = [ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog];
     kinds.map(|kind| (ctx.probe_target(), kind)).to_vec()
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     // The log outlives its kubelet, and defib must not start a kubelet that was stopped on purpose.
-    match ctx.view.get::<TalosServices>(ctx.target_node).ok().and_then(|services| services.service("kubelet")) {
+    match ctx.view.get::<NodeServices>(ctx.target_node).ok().and_then(NodeServices::kubelet) {
         Some(kubelet) if kubelet.is_running() => {}
         Some(kubelet) => {
             let reason = reason!(
                 "the kubelet of {node} is not running ({state}), so there is no back-off to skip",
                 node = ctx.target_node,
-                state = kubelet.state
+                state = kubelet.state_name
             );
             return CHECK.block(reason, UnblockCondition::FindingCloses("kubelet-down"));
         }
         None => {
             let reason = reason!("defib cannot tell whether the kubelet of {node} runs", node = ctx.target_node);
-            return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::TalosServices));
+            return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::NodeServices));
         }
     }
     if ctx.view.is_apiserver_running(ctx.target_node) != Some(false) {
@@ -44,12 +44,12 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         );
     }
     let Some(back_off) = ctx.view.back_off(ctx.target_node) else {
-        let lookup = ctx.view.lookup_node(ctx.target_node, ProbeKind::TalosKubeletLog);
+        let lookup = ctx.view.lookup_node(ctx.target_node, ProbeKind::KubeletLog);
         let reason = match lookup.facts() {
             Some(_) => reason!("the kubelet is not delaying a restart now"),
-            None => lookup.no_facts_reason(ProbeKind::TalosKubeletLog).into(),
+            None => lookup.no_facts_reason(ProbeKind::KubeletLog).into(),
         };
-        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::TalosKubeletLog));
+        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::KubeletLog));
     };
     if back_off.remaining >= ctx.duration {
         return Ok(reason!(

@@ -48,14 +48,14 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let mut kinds = Vec::new();
     if ctx.playbook.steps.iter().any(causes_disk_io) {
-        kinds.push(ProbeKind::TalosDmesg);
+        kinds.push(ProbeKind::KernelLog);
     }
     // defib does not read that log while the container runs.
     if targets_apiserver_pod(ctx) && ctx.view.is_apiserver_running(ctx.target_node) == Some(false) {
-        kinds.push(ProbeKind::TalosKubeletLog);
+        kinds.push(ProbeKind::KubeletLog);
     }
     if only_speeds_up_apiserver(ctx) {
-        kinds.extend([ProbeKind::TalosMachine, ProbeKind::HypervisorVm]);
+        kinds.extend([ProbeKind::MachineMetrics, ProbeKind::HypervisorVm]);
     }
     if needs_hypervisor_quorum(ctx) {
         kinds.push(ProbeKind::HypervisorHost);
@@ -161,11 +161,11 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     if let Err(cause) = host_starved::cpu_starvation(view, target_node)
         && !is_prioritised(target_node)
         && !matches!(cause, UnknownReason::SingleSample(_))
-        && view.settings.enabled_probes.contains(&ProbeKind::TalosMachine)
+        && view.settings.enabled_probes.contains(&ProbeKind::MachineMetrics)
     {
         let reason =
             reason!("defib cannot tell whether {node} gets enough CPU time: {why}", node = target_node, why = cause);
-        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::TalosMachine));
+        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::MachineMetrics));
     }
     let healthy_members = view.nodes().iter().filter(|node| view.is_etcd_serving(node) && !is_starved(node)).count();
     let starved_node = if is_starved(target_node) {
@@ -297,7 +297,7 @@ fn check_hypervisor_quorum(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
 fn check_etcd_started(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
     // A replaced member loses its data anyway.
-    let stops_etcd = ctx.playbook.steps.iter().any(Action::takes_etcd_down) && !ctx.playbook.is_manual_only();
+    let stops_etcd = ctx.disruption().etcd && !ctx.playbook.is_manual_only();
     if (stops_etcd || targets_apiserver_pod(ctx)) && voter_state::is_starting(&ctx.view, node) {
         let reason = reason!("etcd on {node} still starts, or waits for a leader. This repair would not help", node);
         return CHECK.block(reason, UnblockCondition::FindingCloses(member_waiting::RULE.name));

@@ -18,7 +18,7 @@ const PROBE: ProbeKind = ProbeKind::EtcdStatus;
 const ALARMS: [(&str, &str); 2] = [("CORRUPT", "etcd-corrupt"), ("NOSPACE", "etcd-no-space")];
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let machine = (ctx.view.node_target(ctx.target_node), ProbeKind::TalosMachine);
+    let machine = (ctx.view.node_target(ctx.target_node), ProbeKind::MachineMetrics);
     ctx.on_all_nodes(PROBE).chain([machine]).collect()
 }
 

@@ -17,7 +17,7 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     vec![
         (ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip),
         // Probe only the target node: another machine may be hung.
-        (ctx.probe_target(), ProbeKind::TalosIdentity),
+        (ctx.probe_target(), ProbeKind::MachineIdentity),
     ]
 }
 

@@ -29,7 +29,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-const PROBE: ProbeKind = ProbeKind::TalosIdentity;
+const PROBE: ProbeKind = ProbeKind::MachineIdentity;
 
 /// A machine that responded at an address within this window may respond there again.
 const IDENTITY_MISMATCH_WINDOW: Duration = Duration::from_secs(5 * 60);

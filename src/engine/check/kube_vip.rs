@@ -25,7 +25,7 @@ pub(crate) static ABSENT_CHECK: SafetyCheck = SafetyCheck {
     evaluate: evaluate_absent,
 };
 
-const PROBE: ProbeKind = ProbeKind::TalosContainers;
+const PROBE: ProbeKind = ProbeKind::NodeContainers;
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     vec![(ctx.probe_target(), PROBE)]

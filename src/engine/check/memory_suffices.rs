@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::diagnosis::memory::{self, ETCD, MIB};
-use crate::observation::{APISERVER, OomKill, ProbeKind, ProbeTarget, TalosMachine};
+use crate::observation::{APISERVER, MachineMetrics, OomKill, ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -20,7 +20,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-const PROBE: ProbeKind = ProbeKind::TalosDmesg;
+const PROBE: ProbeKind = ProbeKind::KernelLog;
 /// Kills count for this long after a run. After that the playbook's limits allow the next one.
 const AFTER_RUN_WINDOW: Duration = Duration::from_secs(3_600);
 /// One kill may still be of the process from before the run. A second shows that the problem continues.
@@ -110,7 +110,7 @@ fn size_suffix(kills: &[(&OomKill, Duration)]) -> String {
 
 fn memory_advice(ctx: &CheckContext<'_>, kills: &[(&OomKill, Duration)]) -> String {
     let node = ctx.target_node;
-    match (kills.last(), ctx.view.get::<TalosMachine>(node)) {
+    match (kills.last(), ctx.view.get::<MachineMetrics>(node)) {
         (Some((last, _)), Ok(machine)) => memory::format_advice(node, last, machine.memory_total_bytes),
         _ => format!("Give {node} more memory"),
     }

@@ -25,7 +25,7 @@ const DISQUALIFYING_FINDINGS: [&str; 4] = ["etcd-slow-disk", "etcd-starved", "ho
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let kinds =
-        [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics, ProbeKind::TalosMachine];
+        [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
     ctx.view.nodes().iter().flat_map(|node| kinds.map(|kind| (ctx.view.node_target(node), kind))).collect()
 }
 

@@ -14,7 +14,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-const PROBE: ProbeKind = ProbeKind::TalosMachine;
+const PROBE: ProbeKind = ProbeKind::MachineMetrics;
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     [PROBE, ProbeKind::HypervisorVm].map(|kind| (ctx.probe_target(), kind)).to_vec()

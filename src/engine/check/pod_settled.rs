@@ -14,13 +14,13 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![(ctx.probe_target(), ProbeKind::TalosContainers)]
+    vec![(ctx.probe_target(), ProbeKind::NodeContainers)]
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let Some(pod) = ctx.view.apiserver_pod(ctx.target_node) else {
         let reason = reason!("defib has seen no API server pod on {node}", node = ctx.target_node);
-        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::TalosContainers));
+        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::NodeContainers));
     };
     let age = ctx.view.now.since(pod.since);
     if age >= ctx.duration {

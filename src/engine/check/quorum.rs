@@ -16,9 +16,9 @@
 use std::collections::BTreeSet;
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
-use crate::action::{Action, ActionClass};
+use crate::action::ActionClass;
 use crate::diagnosis::etcd::{quorum_lost, quorum_thin, voter_state};
-use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind, ProbeTarget, TalosServices, VirtualMachine};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
@@ -42,11 +42,11 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
         return Vec::new();
     }
     let mut kinds = vec![ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable];
-    if ctx.playbook.steps.iter().any(Action::takes_etcd_down) {
+    if ctx.disruption().etcd {
         kinds.push(ProbeKind::EtcdMembers);
     }
     let node_probes = |node| kinds.iter().map(move |&kind| (ctx.view.node_target(node), kind));
-    let target_probes = [ProbeKind::TalosServices, ProbeKind::HypervisorVm].map(|kind| (ctx.probe_target(), kind));
+    let target_probes = [ProbeKind::NodeServices, ProbeKind::HypervisorVm].map(|kind| (ctx.probe_target(), kind));
     ctx.view.nodes().iter().flat_map(node_probes).chain(target_probes).collect()
 }
 
@@ -69,7 +69,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if serving == 0 {
         return block_without_quorum(ctx);
     }
-    if !ctx.playbook.steps.iter().any(Action::takes_etcd_down) {
+    if !ctx.disruption().etcd {
         return Ok(reason!(
             "{serving} of {configured} voters answer reads, and this repair stops no member",
             serving,
@@ -104,7 +104,7 @@ fn prove_member_stopped(ctx: &CheckContext<'_>, serving: usize) -> Result<Option
     let view = &ctx.view;
     let status = view.lookup_node(ctx.target_node, ProbeKind::EtcdStatus);
     if status.failure().is_some_and(|failure| failure.proves_process_down()) {
-        let etcd = view.get::<TalosServices>(ctx.target_node).ok().and_then(|services| services.service("etcd"));
+        let etcd = view.get::<NodeServices>(ctx.target_node).ok().and_then(NodeServices::etcd);
         if etcd.is_some_and(|etcd| !etcd.is_running()) {
             return Ok(Some(reason!("etcd on {node} does not run anyway", node = ctx.target_node)));
         }
@@ -120,7 +120,7 @@ fn prove_member_stopped(ctx: &CheckContext<'_>, serving: usize) -> Result<Option
     }
     // A member that responds is not on a stopped VM, whatever the VM's name. Without quorum, a paused VM may only be
     // resumed, not reset. A data change affects every member.
-    let takes_down = ctx.playbook.steps.iter().any(Action::takes_etcd_down);
+    let takes_down = ctx.disruption().etcd;
     if let Ok(vm) = view.get::<VirtualMachine>(ctx.target_node)
         && (vm.state.is_off() || (vm.state.is_resumable() && !takes_down))
         && ctx.playbook.class() != ActionClass::Data

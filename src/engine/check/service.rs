@@ -5,7 +5,7 @@
 //! certificate; an unknown holder may be this node.
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
-use crate::action::{Action, ActionClass};
+use crate::action::ActionClass;
 use crate::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, VipStatus};
 use crate::reason::{ReasonMessage, UnknownReason, reason};
 use crate::state::view::ProbeLookup;
@@ -19,7 +19,8 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn affects_service(ctx: &CheckContext<'_>) -> bool {
-    ctx.playbook.steps.iter().any(|step| step.takes_apiserver_down() || step.takes_vip_down())
+    let disruption = ctx.disruption();
+    disruption.apiserver || disruption.vip
 }
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
@@ -39,7 +40,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if let Some(peer) = ready_peer {
         return Ok(reason!("{other}'s API server is ready and can take over", other = peer));
     }
-    if ctx.playbook.steps.iter().any(Action::takes_apiserver_down) {
+    if ctx.disruption().apiserver {
         check_apiserver_not_serving(ctx)?;
     }
     check_vip_not_lost(ctx)

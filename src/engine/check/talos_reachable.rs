@@ -13,11 +13,11 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    vec![(ctx.probe_target(), ProbeKind::TalosServices)]
+    vec![(ctx.probe_target(), ProbeKind::NodeServices)]
 }
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let kind = ProbeKind::TalosServices;
+    let kind = ProbeKind::NodeServices;
     let lookup = ctx.view.lookup_node(ctx.target_node, kind);
     if lookup.facts().is_some() {
         return Ok(reason!("Talos on {node} answers", node = ctx.target_node));

@@ -6,10 +6,11 @@ use super::*;
 use crate::action::{Action, ActionClass, RebootMode, RestartableService, VmOperation};
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
-    APISERVER, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, MachineIdentity,
-    Observation, OomKill, PodContainer, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TalosMachine, TalosService,
-    TalosServices, TimeoutStage, TlsFault, VirtualMachine, VmState,
+    APISERVER, BootStage, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog,
+    MachineIdentity, MachineMetrics, NodeService, NodeServices, Observation, OomKill, PodContainer, ProbeData,
+    ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage, TlsFault, VirtualMachine, VmState,
 };
+use crate::platform::talos;
 use crate::playbook::{PlaybookTrigger, Verification};
 use crate::safety::ledger::{Reservation, RunEffect};
 use crate::safety::limit::{PlaybookLimits, RateLimit};
@@ -42,15 +43,16 @@ fn reboot_playbook() -> Playbook {
     }
 }
 
-fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> TalosService {
-    TalosService {
+fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> NodeService {
+    talos::translate_service(NodeService {
         was_healthy: true,
         id: id.to_owned(),
-        state: state.to_owned(),
+        state_name: state.to_owned(),
         healthy,
         ran_at: None,
         last_event: String::new(),
-    }
+        ..NodeService::default()
+    })
 }
 
 /// Calls `f` with a context for `cp2` of three nodes, one day after the Unix epoch.
@@ -153,13 +155,13 @@ fn store_with_recent_boot(ago_s: u64) -> ObservationStore {
     let mut store = ObservationStore::default();
     for node in ["cp1", "cp2", "cp3"] {
         let boot_time_s = if node == "cp3" { SECS_PER_DAY - ago_s } else { SECS_PER_DAY - 7_200 };
-        let machine = TalosMachine { boot_time_s, ..TalosMachine::default() };
+        let machine = MachineMetrics { boot_time_s, ..MachineMetrics::default() };
         let service = talos_service("etcd", "Running", Some(true));
-        let services = TalosServices { services: vec![service], ..TalosServices::default() };
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
         for (kind, facts) in [
-            (ProbeKind::TalosMachine, ProbeData::TalosMachine(Box::new(machine))),
-            (ProbeKind::TalosServices, ProbeData::TalosServices(services)),
-            (ProbeKind::TalosStage, ProbeData::TalosStage("running".to_owned())),
+            (ProbeKind::MachineMetrics, ProbeData::MachineMetrics(Box::new(machine))),
+            (ProbeKind::NodeServices, ProbeData::NodeServices(services)),
+            (ProbeKind::BootStage, ProbeData::BootStage(BootStage::Running)),
         ] {
             store.observe(observation(node, kind, ProbeOutcome::Healthy(facts)));
         }
@@ -186,9 +188,9 @@ fn curable_requires_logs_that_could_rule_out_the_repair() {
         let container = PodContainer { name: APISERVER.to_owned(), running: runs, ..PodContainer::default() };
         let mut store = ObservationStore::default();
         store.observe(observed(
-            ProbeKind::TalosContainers,
+            ProbeKind::NodeContainers,
             0,
-            ProbeOutcome::Healthy(ProbeData::TalosContainers(vec![container])),
+            ProbeOutcome::Healthy(ProbeData::NodeContainers(vec![container])),
         ));
         let playbook = Playbook {
             trigger: PlaybookTrigger { finding, open_for: Duration::ZERO },
@@ -236,11 +238,11 @@ fn a_disk_of_another_node_matters_only_where_every_member_writes() {
         DiskError { device: "sda".to_owned(), line: "I/O error".to_owned(), age: Duration::ZERO, persistent: true };
     let log = KernelLog { disk_errors: vec![error], ..KernelLog::default() };
     let mut store = ObservationStore::default();
-    store.observe(observation("cp1", ProbeKind::TalosDmesg, ProbeOutcome::Healthy(ProbeData::TalosDmesg(log))));
+    store.observe(observation("cp1", ProbeKind::KernelLog, ProbeOutcome::Healthy(ProbeData::KernelLog(log))));
     store.observe(observation(
         "cp2",
-        ProbeKind::TalosDmesg,
-        ProbeOutcome::Healthy(ProbeData::TalosDmesg(KernelLog::default())),
+        ProbeKind::KernelLog,
+        ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())),
     ));
     let evaluate = |steps: Vec<Action>| {
         let playbook = Playbook { steps, ..reboot_playbook() };
@@ -282,7 +284,7 @@ fn two_views_and_service_require_probes_only_for_disruptive_steps() {
     let probe = |node: &str, kind| (Some(node.to_owned()), kind);
     let views = probes_of(&two_views::CHECK, reboot_playbook().steps);
     for expected in [
-        probe("cp2", ProbeKind::TalosServices),
+        probe("cp2", ProbeKind::NodeServices),
         probe("cp1", ProbeKind::EtcdStatus),
         probe("cp3", ProbeKind::EtcdMetrics),
     ] {
@@ -317,8 +319,8 @@ fn only_a_fresh_response_proves_connectivity() {
         observations.iter().for_each(|item| store.observe(item.clone()));
         with_cp2_context(&store, |ctx| run_check(&not_isolated::CHECK, ctx))
     };
-    let containers = ProbeKind::TalosContainers;
-    let services = ProbeKind::TalosServices;
+    let containers = ProbeKind::NodeContainers;
+    let services = ProbeKind::NodeServices;
     let healthy = || ProbeOutcome::Healthy(containers.empty_facts());
     let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
     let age_s = containers.max_age().as_secs();
@@ -332,7 +334,7 @@ fn only_a_fresh_response_proves_connectivity() {
         target: ProbeTarget::Local("prod".to_owned()),
         ..observed(ProbeKind::Credentials, 0, ProbeOutcome::Healthy(ProbeData::Credentials(Vec::new())))
     };
-    let log = observed(ProbeKind::TalosDmesg, 30, ProbeOutcome::Healthy(ProbeData::TalosDmesg(KernelLog::default())));
+    let log = observed(ProbeKind::KernelLog, 30, ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())));
     assert!(evaluate(&[credentials, log, observed(services, 0, timeout())]).is_err());
 }
 
@@ -380,8 +382,8 @@ fn unhealthy_talos_service_counts_as_an_independent_view() {
     let evaluate = |healthy: Option<bool>| {
         let mut store = ObservationStore::default();
         let service = talos_service("etcd", "Running", healthy);
-        let services = TalosServices { services: vec![service], ..TalosServices::default() };
-        store.observe(observed(ProbeKind::TalosServices, 0, ProbeOutcome::Healthy(ProbeData::TalosServices(services))));
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
+        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
         store.observe(observed(
             ProbeKind::EtcdStatus,
             0,
@@ -403,8 +405,8 @@ fn cluster_wide_and_client_side_failures_do_not_count_as_a_view() {
     let evaluate = |kind: ProbeKind, failure: ProbeFailure, another_serves: bool| {
         let mut store = ObservationStore::default();
         let service = talos_service("etcd", "Running", Some(false));
-        let services = TalosServices { services: vec![service], ..TalosServices::default() };
-        store.observe(observed(ProbeKind::TalosServices, 0, ProbeOutcome::Healthy(ProbeData::TalosServices(services))));
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
+        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
         store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(failure)));
         let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         let timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
@@ -433,8 +435,8 @@ fn not_starved_passes_with_a_note_if_no_source_is_configured() {
             run_check(&not_starved::CHECK, ctx)
         })
     };
-    assert_eq!(evaluate(&[ProbeKind::TalosServices]), Ok("defib.yaml has no `talos`".to_owned()));
-    assert!(evaluate(&[ProbeKind::TalosMachine]).is_err(), "a source that has not answered yet is no clearance");
+    assert_eq!(evaluate(&[ProbeKind::NodeServices]), Ok("defib.yaml has no `talos`".to_owned()));
+    assert!(evaluate(&[ProbeKind::MachineMetrics]).is_err(), "a source that has not answered yet is no clearance");
 }
 
 #[test]
@@ -553,10 +555,10 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
 #[test]
 fn requires_running_stage_and_a_known_stage_on_the_target_node() {
     let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
-    let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::TalosStage(name.to_owned()));
+    let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::BootStage(BootStage::from_name(name)));
     let evaluate = |node: &str, reported: ProbeOutcome| {
         let mut store = store_with_recent_boot(7_200);
-        store.observe(observation(node, ProbeKind::TalosStage, reported));
+        store.observe(observation(node, ProbeKind::BootStage, reported));
         with_cp2_context(&store, |ctx| run_check(&undisturbed::CHECK, ctx))
     };
     let undisturbed_message = Ok("no maintenance is under way anywhere".to_owned());
@@ -570,7 +572,7 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
     }
     assert_eq!(
         evaluate("cp2", timeout()).unwrap_err().unblock_condition,
-        UnblockCondition::FreshProbe(ProbeKind::TalosStage)
+        UnblockCondition::FreshProbe(ProbeKind::BootStage)
     );
     assert_eq!(evaluate("cp1", timeout()), undisturbed_message);
 }
@@ -582,8 +584,8 @@ fn store_with_identities(addresses: &[(&str, &str)]) -> ObservationStore {
         let machine = MachineIdentity { host_name: (*host_name).to_owned(), ..MachineIdentity::default() };
         store.observe(observation(
             node,
-            ProbeKind::TalosIdentity,
-            ProbeOutcome::Healthy(ProbeData::TalosIdentity(machine)),
+            ProbeKind::MachineIdentity,
+            ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
         ));
     }
     store
@@ -623,9 +625,9 @@ fn recent_identity_mismatch_blocks_for_five_minutes() {
         // Out-of-order observations are dropped, so record this one in a separate store.
         let mut earlier = ObservationStore::default();
         earlier.observe(observed(
-            ProbeKind::TalosIdentity,
+            ProbeKind::MachineIdentity,
             ago_s,
-            ProbeOutcome::Healthy(ProbeData::TalosIdentity(machine)),
+            ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
         ));
         store.foreign_machines = earlier.foreign_machines;
         with_cp2_context(&store, |ctx| run_check(&identity::CHECK, ctx))
@@ -662,16 +664,17 @@ fn frozen_vm_skips_identity_only_for_hypervisor_actions() {
 fn etcd_status_relayed_by_talos_is_not_a_second_view() {
     let evaluate = |path: ProbePath| {
         let mut store = ObservationStore::default();
-        let service = TalosService {
+        let service = talos::translate_service(NodeService {
             was_healthy: true,
             id: "etcd".to_owned(),
-            state: "Running".to_owned(),
+            state_name: "Running".to_owned(),
             healthy: Some(false),
             ran_at: None,
             last_event: String::new(),
-        };
-        let services = TalosServices { services: vec![service], ..TalosServices::default() };
-        store.observe(observed(ProbeKind::TalosServices, 0, ProbeOutcome::Healthy(ProbeData::TalosServices(services))));
+            ..NodeService::default()
+        });
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
+        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
         let timed_out =
             observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         store.observe(Observation { path, ..timed_out });
@@ -691,7 +694,7 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
             report: None,
         };
         let log = KernelLog { oom_kills: kills_s.iter().map(kill).collect(), ..KernelLog::default() };
-        store.observe(observed(ProbeKind::TalosDmesg, 0, ProbeOutcome::Healthy(ProbeData::TalosDmesg(log))));
+        store.observe(observed(ProbeKind::KernelLog, 0, ProbeOutcome::Healthy(ProbeData::KernelLog(log))));
         with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
             let run = Reservation {
                 cluster: "prod".to_owned(),
@@ -779,7 +782,7 @@ fn store_with_unresponsive_vm(vm: VirtualMachine) -> ObservationStore {
         0,
         ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host))),
     ));
-    for kind in [ProbeKind::TalosServices, ProbeKind::TalosIdentity, ProbeKind::TalosStage, ProbeKind::EtcdStatus] {
+    for kind in [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::BootStage, ProbeKind::EtcdStatus] {
         store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))));
     }
     store

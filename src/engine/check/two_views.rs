@@ -24,7 +24,7 @@ use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::action::ActionClass;
 use crate::diagnosis::vip::hidden::unresponsive_holder;
 use crate::finding::StackLayer;
-use crate::observation::{EtcdStatus, NodeLeases, NodeName, ProbeKind, ProbeTarget, TalosServices, VirtualMachine};
+use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ProbeLookup;
 
@@ -43,8 +43,8 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let target_probes = [
         ProbeKind::Apiserver,
         ProbeKind::EtcdStatus,
-        ProbeKind::TalosServices,
-        ProbeKind::TalosContainers,
+        ProbeKind::NodeServices,
+        ProbeKind::NodeContainers,
         ProbeKind::HypervisorVm,
     ];
     let target_probes = target_probes.map(|kind| (ctx.probe_target(), kind));
@@ -186,16 +186,13 @@ fn talos_view(ctx: &CheckContext<'_>) -> ViewVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     let services =
-        view.get::<TalosServices>(target_node).map_err(|cause| reason!("no report from Talos ({why})", why = cause))?;
-    for id in ["etcd", "kubelet", "cri", "containerd"] {
-        match services.service(id) {
-            Some(service) if !service.is_running() => {
-                return Ok(reason!("Talos reports {service} as {state}", service = id, state = service.state));
-            }
-            Some(service) if service.healthy == Some(false) => {
-                return Ok(reason!("Talos reports {service} as unhealthy", service = id));
-            }
-            _ => {}
+        view.get::<NodeServices>(target_node).map_err(|cause| reason!("no report from Talos ({why})", why = cause))?;
+    for service in services.etcd_and_kubelet().chain(services.runtimes()) {
+        if !service.is_running() {
+            return Ok(reason!("Talos reports {service} as {state}", service = service.id, state = service.state_name));
+        }
+        if service.healthy == Some(false) {
+            return Ok(reason!("Talos reports {service} as unhealthy", service = service.id));
         }
     }
     if view.is_apiserver_running(target_node) == Some(false) {

@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, vm_undisturbed};
 use crate::action::ActionClass;
-use crate::observation::{MachineReplacement, NodeName, ProbeKind, ProbeTarget, TalosService, TalosServices};
+use crate::observation::{
+    BootStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, ProbeTarget, ServiceState,
+};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::store::CLUSTER_API_TTL;
 use crate::state::view::ProbeLookup;
@@ -28,16 +30,6 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-/// The Talos states of a service that is starting or stopping. Crash restarts are not maintenance.
-const TRANSITIONAL_STATES: [&str; 6] = ["Initialized", "Preparing", "Waiting", "Pre", "Starting", "Stopping"];
-
-/// The only Talos `MachineStage` in which a machine is not starting, stopping or under maintenance.
-pub(crate) const STAGE_RUNNING: &str = "running";
-
-/// A machine stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
-/// kubelet lets the boot finish (seen on Talos 1.13.9).
-const STAGE_BOOTING: &str = "booting";
-
 /// A machine that started this recently is still coming up.
 const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 
@@ -48,18 +40,16 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     match ctx.playbook.class() {
         ActionClass::Harmless => Vec::new(),
         _ if ctx.playbook.only_raises_cpu_share() => vec![(ctx.probe_target(), ProbeKind::HypervisorVm)],
-        ActionClass::Service => node_probes(
-            ctx,
-            ctx.target_node,
-            &[ProbeKind::TalosServices, ProbeKind::HypervisorVm, ProbeKind::TalosStage],
-        ),
-        ActionClass::Data | ActionClass::Disruptive | ActionClass::Erasing => {
+        ActionClass::Service if !ctx.disruption().etcd => {
+            node_probes(ctx, ctx.target_node, &[ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::BootStage])
+        }
+        ActionClass::Service | ActionClass::Data | ActionClass::Disruptive | ActionClass::Erasing => {
             let kinds = [
-                ProbeKind::TalosServices,
-                ProbeKind::TalosMachine,
+                ProbeKind::NodeServices,
+                ProbeKind::MachineMetrics,
                 ProbeKind::EtcdMembers,
                 ProbeKind::HypervisorVm,
-                ProbeKind::TalosStage,
+                ProbeKind::BootStage,
             ];
             ctx.view.nodes().iter().flat_map(|node| node_probes(ctx, node, &kinds)).collect()
         }
@@ -88,18 +78,18 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("nobody works on the VM of {patient}", patient = target_node));
     }
     check_cluster_api(ctx, target_node)?;
-    let lookup = view.lookup_node(target_node, ProbeKind::TalosServices);
+    let lookup = view.lookup_node(target_node, ProbeKind::NodeServices);
     let disruptive = class >= ActionClass::Disruptive;
     // A VM that the hypervisor reports as halted or spinning cannot respond.
     let is_frozen = disruptive && view.vm_health_problem(target_node).is_some();
     if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.facts().is_none() && !is_frozen {
-        let cause = view.unknown_reason(target_node, ProbeKind::TalosServices);
+        let cause = view.unknown_reason(target_node, ProbeKind::NodeServices);
         return CHECK.block(
             reason!("defib cannot see what runs on {patient}: {why}", patient = target_node, why = cause),
-            UnblockCondition::FreshProbe(ProbeKind::TalosServices),
+            UnblockCondition::FreshProbe(ProbeKind::NodeServices),
         );
     }
-    let all_nodes = class >= ActionClass::Data;
+    let all_nodes = class >= ActionClass::Data || ctx.disruption().etcd;
     let machines: Vec<&NodeName> = view.nodes().iter().filter(|node| all_nodes || *node == target_node).collect();
     for node in &machines {
         check_no_service_transition(ctx, node)?;
@@ -112,10 +102,10 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             vm_undisturbed::check_vm_undisturbed(ctx, node)?;
         }
     }
-    let mut kinds = vec![ProbeKind::TalosServices, ProbeKind::TalosStage];
+    let mut kinds = vec![ProbeKind::NodeServices, ProbeKind::BootStage];
     if all_nodes {
         check_cluster_settled(ctx)?;
-        kinds.extend([ProbeKind::TalosMachine, ProbeKind::EtcdMembers]);
+        kinds.extend([ProbeKind::MachineMetrics, ProbeKind::EtcdMembers]);
     }
     kinds.retain(|kind| !view.settings.enabled_probes.contains(kind));
     let probes = kinds.into_iter().map(|kind| kind.noun()).collect::<Vec<&str>>().join(", ");
@@ -128,9 +118,9 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 
 /// Checks that no Talos service on the node is starting or stopping.
 fn check_no_service_transition(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
-    let Ok(talos) = ctx.view.get::<TalosServices>(node) else { return Ok(()) };
-    for service in &talos.services {
-        if TRANSITIONAL_STATES.contains(&service.state.as_str()) && !service.has_crashed() {
+    let Ok(reported) = ctx.view.get::<NodeServices>(node) else { return Ok(()) };
+    for service in &reported.services {
+        if service.is_in_transition() {
             return CHECK.block(describe_transition(node, service), UnblockCondition::NodeStateChange);
         }
     }
@@ -160,22 +150,25 @@ fn check_cluster_settled(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
 }
 
 /// Describes a service's transition, including the Talos state name.
-fn describe_transition(node: &NodeName, service: &TalosService) -> ReasonMessage {
-    let state = &service.state;
-    let service = &service.id;
-    match state.as_str() {
-        "Stopping" => reason!("{service} on {node} is stopping (Talos state: {state})", service, node, state),
-        _ => reason!("{service} on {node} is starting (Talos state: {state})", service, node, state),
+fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage {
+    let NodeService { id, state_name, .. } = service;
+    match service.state {
+        ServiceState::Stopping => {
+            reason!("{service} on {node} is stopping (Talos state: {state})", service = id, node, state = state_name)
+        }
+        _ => reason!("{service} on {node} is starting (Talos state: {state})", service = id, node, state = state_name),
     }
 }
 
 /// Checks that neither the Talos stage nor Cluster API indicates maintenance on a node. An unknown stage blocks on the
 /// target node, unless its VM is frozen.
 fn check_no_maintenance(ctx: &CheckContext<'_>, node: &NodeName, is_frozen: bool) -> Result<(), Blocker> {
-    let kind = ProbeKind::TalosStage;
+    let kind = ProbeKind::BootStage;
     match ctx.view.stage(node) {
-        Ok(STAGE_BOOTING) if ctx.playbook.only_starts_service() => {}
-        Ok(stage) if stage != STAGE_RUNNING => {
+        // A node stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
+        // kubelet lets the boot finish (seen on Talos 1.13.9).
+        Ok(BootStage::Booting) if ctx.playbook.only_starts_service() => {}
+        Ok(stage) if *stage != BootStage::Running => {
             let reason =
                 reason!("Talos reports the stage of {node} as {stage}; defib waits until it is running", node, stage);
             return CHECK.block(reason, UnblockCondition::NodeStateChange);

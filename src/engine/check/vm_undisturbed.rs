@@ -8,7 +8,7 @@
 //!
 //! Does not check what runs inside the VM; `undisturbed` does.
 
-use super::undisturbed::{CHECK, STAGE_RUNNING};
+use super::undisturbed::CHECK;
 use super::{Blocker, CheckContext, UnblockCondition};
 use crate::action::{Action, ActionClass, VmOperation};
 use crate::diagnosis::host::vm_busy;
@@ -16,9 +16,6 @@ use crate::observation::{HA_ERROR, NodeName, ProbeKind, VirtualMachine, VmState,
 use crate::reason::reason;
 
 const PROBE: ProbeKind = ProbeKind::HypervisorVm;
-
-/// The Talos stages in which a machine is not being shut down or changed.
-const NORMAL_STAGES: [&str; 2] = [STAGE_RUNNING, "booting"];
 
 /// Checks that the hypervisor reports no maintenance on a node's VM. Without a report, only a step that takes this VM
 /// down is blocked. A service step is not, because the hypervisor often hangs in the same outages.
@@ -105,7 +102,7 @@ fn check_stop_unintended(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
                 host
             ));
         }
-        (Some(VmStopInitiator::Guest), Some(stage)) if !NORMAL_STAGES.contains(&stage) => {
+        (Some(VmStopInitiator::Guest), Some(stage)) if !stage.is_normal() => {
             return block(reason!(
                 "Talos on {node} was {stage} before the VM stopped, so somebody wanted it. Start it on {host} if it should run",
                 node,

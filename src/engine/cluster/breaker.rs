@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::action::{Action, ActionClass};
 use crate::diagnosis::observer::isolated::count_responses;
-use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator};
+use crate::observation::{BootStage, NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator};
 use crate::safety::regression::{Regression, RegressionKind};
 use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
@@ -22,9 +22,6 @@ const WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// A loss must last this long: an election takes up to 1.3 s, and reads time out after 2.5 s and repeat every 2 s.
 const MIN_LOSS_DURATION: Duration = Duration::from_secs(10);
-
-/// The Talos stages of a machine that is going down on request.
-const SHUTDOWN_STAGES: [&str; 4] = ["rebooting", "shutting down", "upgrading", "resetting"];
 
 /// The runs being watched for harm, and the harm found.
 #[derive(Debug, Default)]
@@ -85,7 +82,7 @@ impl CircuitBreaker {
         let exempt = match action.class() {
             // The members stop one after another while their data is rewritten.
             ActionClass::Data | ActionClass::Erasing => ExemptVoters::AllNodes,
-            _ if action.takes_etcd_down() => ExemptVoters::TargetNode,
+            _ if view.settings.platform.disruption(action).etcd => ExemptVoters::TargetNode,
             _ => ExemptVoters::NoNodes,
         };
         let run = run.to_owned();
@@ -184,8 +181,7 @@ impl HarmWatch {
 /// Whether Talos or the hypervisor reports that the machine was shut down on request.
 pub(super) fn is_taken_down(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let stopped = |vm: &VirtualMachine| vm.state.is_off() && matches!(vm.stopped_by, Some(VmStopInitiator::User(_)));
-    view.last_stage(node).is_some_and(|stage| SHUTDOWN_STAGES.contains(&stage))
-        || view.get::<VirtualMachine>(node).is_ok_and(stopped)
+    view.last_stage(node).is_some_and(BootStage::is_going_down) || view.get::<VirtualMachine>(node).is_ok_and(stopped)
 }
 
 /// Whether any API server or the VIP works. `None` if unknown.

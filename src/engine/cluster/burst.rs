@@ -46,8 +46,8 @@ const MAX_PROBES_PER_SEC: u64 = 128;
 
 /// The probe kinds that show immediately whether something is alive. Excludes the kubelet log, metrics and credentials.
 const LIVENESS_PROBES: [ProbeKind; 6] = [
-    ProbeKind::TalosServices,
-    ProbeKind::TalosContainers,
+    ProbeKind::NodeServices,
+    ProbeKind::NodeContainers,
     ProbeKind::EtcdStatus,
     ProbeKind::EtcdReadSerializable,
     ProbeKind::EtcdReadLinearizable,
@@ -55,7 +55,7 @@ const LIVENESS_PROBES: [ProbeKind; 6] = [
 ];
 
 /// The probe kinds that show why something failed. They cost more, so a burst sends them once and only to its target.
-const DIAGNOSTIC_PROBES: [ProbeKind; 3] = [ProbeKind::TalosMachine, ProbeKind::TalosDmesg, ProbeKind::EtcdMetrics];
+const DIAGNOSTIC_PROBES: [ProbeKind; 3] = [ProbeKind::MachineMetrics, ProbeKind::KernelLog, ProbeKind::EtcdMetrics];
 
 /// The bursts of one cluster.
 #[derive(Debug, Default)]
@@ -214,7 +214,7 @@ impl BurstScheduler {
                 let latest = store.latest(&related, kind);
                 let is_old = latest.is_none_or(|latest| now.since(latest.sent_at) > REPROBE_AGE);
                 // Talos knows whether a process is gone only a moment after its port refuses.
-                let is_services_probe = kind == ProbeKind::TalosServices;
+                let is_services_probe = kind == ProbeKind::NodeServices;
                 let succeeded_since =
                     latest.is_some_and(|latest| is_success(&latest.outcome) && latest.sent_at >= burst.started_at);
                 if is_old || (related == *target && (is_services_probe || !succeeded_since)) {
@@ -304,7 +304,7 @@ mod tests {
     fn settings() -> ClusterSettings {
         ClusterSettings {
             nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
-            enabled_probes: [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::TalosServices, ProbeKind::Vip]
+            enabled_probes: [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::Vip]
                 .into(),
             ..ClusterSettings::default()
         }
@@ -384,7 +384,7 @@ mod tests {
         }
         let later: Vec<_> = [9_050, 9_100, 9_200, 9_400].into_iter().map(|at| (at, fixture.due_probes(at))).collect();
         for (at, probes) in later {
-            let again = [ProbeKind::TalosServices, ProbeKind::EtcdStatus].map(|kind| (node("cp1"), kind));
+            let again = [ProbeKind::NodeServices, ProbeKind::EtcdStatus].map(|kind| (node("cp1"), kind));
             assert_eq!(probes, again, "only what is bad, and its machine's word for it, is asked again at {at}");
         }
         assert_eq!(fixture.bursts.wake_at(), None);

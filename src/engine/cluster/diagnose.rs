@@ -52,7 +52,7 @@ fn unverified_evidence(
     verdict: &RuleVerdict,
 ) -> Option<Evidence> {
     let applies = matches!(verdict, RuleVerdict::Unknown(_)) && rule.class == Severity::Risk;
-    if !applies || !rule.probe_kinds.contains(&ProbeKind::TalosDmesg) {
+    if !applies || !rule.probe_kinds.contains(&ProbeKind::KernelLog) {
         return None;
     }
     let node = subject.node()?;

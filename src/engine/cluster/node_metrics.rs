@@ -10,7 +10,7 @@ use crate::diagnosis::{self, memory};
 use crate::finding::FindingKey;
 use crate::interface::status::NodeMetrics;
 use crate::observation::{
-    ApiserverStatus, EtcdMetrics, EtcdStatus, HypervisorHost, NodeName, TalosMachine, VirtualMachine,
+    ApiserverStatus, EtcdMetrics, EtcdStatus, HypervisorHost, MachineMetrics, NodeName, VirtualMachine,
 };
 use crate::state::view::ClusterView;
 use crate::state::window::ELECTION_WINDOW;
@@ -51,7 +51,7 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
     let window = view.etcd_window(node).ok();
     let status = view.get::<EtcdStatus>(node).ok();
     let metrics = view.get::<EtcdMetrics>(node).ok();
-    let machine = view.get::<TalosMachine>(node).ok();
+    let machine = view.get::<MachineMetrics>(node).ok();
     let apiserver = view.get::<ApiserverStatus>(node).ok();
     let (vm_id, busiest_guest_id) = vm_ids(view, node);
     let percent =

@@ -13,7 +13,7 @@ use crate::diagnosis::vip::lost;
 use crate::finding::{FindingKey, FindingSubject, StackLayer};
 use crate::interface::event::StepPermit;
 use crate::interface::record::{JournalRecord, RunOutcome, StepId, StepIntent, StepOutcome};
-use crate::observation::{NodeName, ProbeKind, ProbeTarget, TalosMachine, VirtualMachine};
+use crate::observation::{MachineMetrics, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::reason;
 use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::safety::ledger::{Reservation, RunEffect, UNVERIFIED_STEP_WAIT, UnconfirmedRestart};
@@ -153,7 +153,7 @@ impl ClusterEngine {
                 return None;
             }
         };
-        let machine = self.view(poll).get::<TalosMachine>(&run.target_node);
+        let machine = self.view(poll).get::<MachineMetrics>(&run.target_node);
         run.boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
         let action = self.resolve_action(action, &run.target_node, poll);
         self.watch_for_harm(&run, &action, poll);

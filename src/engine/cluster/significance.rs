@@ -25,7 +25,7 @@ fn facts_differ(previous: &ProbeData, current: &ProbeData) -> bool {
     match (previous, current) {
         (ProbeData::EtcdRead { .. }, ProbeData::EtcdRead { .. })
         | (ProbeData::EtcdMetrics(_), ProbeData::EtcdMetrics(_))
-        | (ProbeData::TalosMachine(_), ProbeData::TalosMachine(_))
+        | (ProbeData::MachineMetrics(_), ProbeData::MachineMetrics(_))
         | (ProbeData::HypervisorHost(_), ProbeData::HypervisorHost(_)) => false,
         (ProbeData::EtcdStatus(a), ProbeData::EtcdStatus(b)) => {
             (a.cluster_id, a.member_id, a.leader, a.term, a.learner)
@@ -42,13 +42,13 @@ fn facts_differ(previous: &ProbeData, current: &ProbeData) -> bool {
             (a.ready, a.certificate_not_after) != (b.ready, b.certificate_not_after)
                 || a.certificate_sha256 != b.certificate_sha256
         }
-        (ProbeData::TalosKubeletLog(a), ProbeData::TalosKubeletLog(b)) => {
+        (ProbeData::KubeletLog(a), ProbeData::KubeletLog(b)) => {
             let length = |log: &KubeletLog| log.back_off.as_ref().map(|back_off| back_off.length);
             let problem = |log: &KubeletLog| log.pod_failure.as_ref().map(|problem| problem.kind);
             let exit_cause = |log: &KubeletLog| log.last_exit.as_ref().map(|exit| exit.cause);
             length(a) != length(b) || problem(a) != problem(b) || exit_cause(a) != exit_cause(b)
         }
-        (ProbeData::TalosDmesg(a), ProbeData::TalosDmesg(b)) => {
+        (ProbeData::KernelLog(a), ProbeData::KernelLog(b)) => {
             let counts = |log: &KernelLog| (log.oom_kills.len(), log.disk_errors.len(), log.stalls.len());
             counts(a) != counts(b)
         }

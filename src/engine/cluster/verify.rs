@@ -10,7 +10,7 @@ use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::diagnosis::vip::on_sick_node;
 use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{JournalRecord, RunOutcome};
-use crate::observation::{ApiserverStatus, NodeName, ProbeKind, ProbeTarget, TalosMachine};
+use crate::observation::{ApiserverStatus, MachineMetrics, NodeName, ProbeKind, ProbeTarget};
 use crate::safety::ledger::RunEffect;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
@@ -198,9 +198,9 @@ fn has_booted(view: ClusterView<'_>, run: &ActiveRun, ended: MonotonicTime) -> b
         return true;
     }
     let Some(previous_boot) = run.boot_time_s else { return true };
-    let ProbeLookup::Fresh(observation) = view.lookup_node(&run.target_node, ProbeKind::TalosMachine) else {
+    let ProbeLookup::Fresh(observation) = view.lookup_node(&run.target_node, ProbeKind::MachineMetrics) else {
         return false;
     };
-    let is_later = |machine: &TalosMachine| machine.boot_time_s > previous_boot.saturating_add(BOOT_TIME_TOLERANCE_S);
-    observation.sent_at >= ended && view.get::<TalosMachine>(&run.target_node).is_ok_and(is_later)
+    let is_later = |machine: &MachineMetrics| machine.boot_time_s > previous_boot.saturating_add(BOOT_TIME_TOLERANCE_S);
+    observation.sent_at >= ended && view.get::<MachineMetrics>(&run.target_node).is_ok_and(is_later)
 }

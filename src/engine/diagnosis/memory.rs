@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::place::{self, PlaceholderValues};
-use crate::observation::{APISERVER, MemoryConsumer, NodeName, OomKill, OomReport, OomScope, TalosMachine};
+use crate::observation::{APISERVER, MachineMetrics, MemoryConsumer, NodeName, OomKill, OomReport, OomScope};
 use crate::state::store::memory::{MemoryTrend, is_larger};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -157,7 +157,7 @@ pub(crate) fn placeholder_values(view: &ClusterView<'_>, node: &NodeName, within
     let sizing_kill = if critical_kill.is_some() && limit.is_none() { critical_kill } else { other_kill() };
     let advice = MemoryAdvice::new(sizing_kill, total);
     let spare = total / 100 * SPARE_PERCENT;
-    let is_short = view.get::<TalosMachine>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
+    let is_short = view.get::<MachineMetrics>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
     let was_enlarged = critical_kill.is_none() && history.is_some_and(|history| history.was_enlarged(view.now));
     let suffices = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };

@@ -234,7 +234,7 @@ mod tests {
             ..TemplateVars::default()
         };
         let steps =
-            crate::diagnosis::ALL_RULES.iter().flat_map(|rule| rule.next_steps.iter().chain(rule.non_talos_steps));
+            crate::diagnosis::ALL_RULES.iter().flat_map(|rule| rule.next_steps.iter().chain(rule.kubeadm_steps));
         let steps = Vec::from_iter(steps.map(|step| vars.render(step))).join("\n");
         assert!(steps.contains("https://ADDRESS:7443 ") && steps.contains("https://192.0.2.1:8443 "));
         for wrong in ["6443", "2379", "50000", "grep 192.0.2.1", "--name kube-vip"] {

@@ -6,6 +6,7 @@ use super::place::{PRIORITISE, TemplateVars};
 use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::platform::Platform;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -24,7 +25,7 @@ pub struct DiagnosisRule {
     pub next_steps: &'static [&'static str],
     /// The steps for machines that do not run Talos. Empty if `next_steps` applies there too, or if the finding cannot
     /// open there.
-    pub non_talos_steps: &'static [&'static str],
+    pub kubeadm_steps: &'static [&'static str],
     pub component: Component,
     pub failure_mode: FailureMode,
     /// The severity.
@@ -95,9 +96,12 @@ impl DiagnosisRule {
         self.component.spec().layer
     }
 
-    /// Returns the operator's steps for machines with or without Talos.
-    pub fn steps(&self, talos: bool) -> &'static [&'static str] {
-        if talos || self.non_talos_steps.is_empty() { self.next_steps } else { self.non_talos_steps }
+    /// Returns the operator's steps on a platform. k3s has no steps of its own, and gets those of kubeadm.
+    pub fn steps(&self, platform: Platform) -> &'static [&'static str] {
+        match platform {
+            Platform::Kubeadm | Platform::K3s if !self.kubeadm_steps.is_empty() => self.kubeadm_steps,
+            _ => self.next_steps,
+        }
     }
 
     /// Whether the operator's steps contain VM IDs.

@@ -47,8 +47,8 @@ pub(crate) static ETCD: NodeServer = NodeServer {
 pub(crate) static TALOS: NodeServer = NodeServer {
     name: "Talos",
     credential: "talos",
-    probe_kind: ProbeKind::TalosServices,
-    same_port_probes: &[ProbeKind::TalosContainers, ProbeKind::TalosMachine, ProbeKind::TalosStage],
+    probe_kind: ProbeKind::NodeServices,
+    same_port_probes: &[ProbeKind::NodeContainers, ProbeKind::MachineMetrics, ProbeKind::BootStage],
     certificate_kind: TlsServer::Talos,
 };
 
@@ -56,7 +56,7 @@ pub(crate) static ALL_SERVERS: [&NodeServer; 3] = [&APISERVER, &ETCD, &TALOS];
 
 /// The probes of these servers.
 pub(crate) const PROBE_KINDS: &[ProbeKind] =
-    &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::TalosServices, ProbeKind::Credentials];
+    &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::NodeServices, ProbeKind::Credentials];
 
 /// Certificates that were issued together expire together. If unrelated ones have all expired by defib's clock, the
 /// clock is wrong.

@@ -94,7 +94,7 @@ fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopySource {
     if view.get::<EtcdStatus>(node).is_ok() {
         return EtcdCopySource::Member;
     }
-    let kinds = [ProbeKind::TalosMachine, ProbeKind::TalosServices];
+    let kinds = [ProbeKind::MachineMetrics, ProbeKind::NodeServices];
     if voter_state::is_starting(view, node) || kinds.iter().any(|&kind| view.lookup_node(node, kind).is_alive()) {
         EtcdCopySource::Machine
     } else {

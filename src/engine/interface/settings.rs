@@ -8,6 +8,7 @@ use std::fmt;
 
 use crate::finding::threshold::ThresholdOverrides;
 use crate::observation::{NodeName, ProbeKind};
+use crate::platform::Platform;
 use crate::safety::maintenance::MaintenanceWindow;
 
 /// Whether defib may act.
@@ -47,6 +48,7 @@ pub enum VipProvider {
 
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
+    pub platform: Platform,
     /// The control plane nodes.
     pub nodes: Vec<NodeName>,
     /// The probe kinds for which the configuration has a credential and an address. Everything that needs another kind

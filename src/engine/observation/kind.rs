@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use super::{
-    ApiserverStatus, ClusterApiState, ClusterId, CredentialInfo, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost,
-    KernelLog, KubeletLog, LeaderLeases, MachineIdentity, NewWorkloads, NodeLeases, NodeName, PodContainer, ProbePath,
-    ProbeTarget, ServerCertificate, ShippedLogs, SnapshotStatus, SubsystemHealth, TalosMachine, TalosServices,
-    VipStatus, VirtualMachine, WorkerPool,
+    ApiserverStatus, BootStage, ClusterApiState, ClusterId, CredentialInfo, EtcdMembers, EtcdMetrics, EtcdStatus,
+    HypervisorHost, KernelLog, KubeletLog, LeaderLeases, MachineIdentity, MachineMetrics, NewWorkloads, NodeLeases,
+    NodeName, NodeServices, PodContainer, ProbePath, ProbeTarget, ServerCertificate, ShippedLogs, SnapshotStatus,
+    SubsystemHealth, VipStatus, VirtualMachine, WorkerPool,
 };
 
 /// One kind of probe.
@@ -110,34 +110,34 @@ const fn ms(ms: u64) -> Duration {
 
 probes! {
     /// Talos's services, their state and health, and the Talos version (`ServiceList`, `Version`).
-    TalosServices {
+    NodeServices {
         noun: "Talos's services",
         name: "talos.services", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
-        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::TalosServices(Default::default()),
+        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::NodeServices(Default::default()),
     }
     /// The containers of the static pods (Talos `Containers`).
-    TalosContainers {
+    NodeContainers {
         noun: "the containers",
         name: "talos.containers", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
-        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::TalosContainers(Vec::new()),
+        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::NodeContainers(Vec::new()),
     }
     /// The last lines of the kubelet's log (Talos `Logs`).
-    TalosKubeletLog {
+    KubeletLog {
         noun: "the kubelet's log",
         name: "talos.kubelet-log", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
-        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::TalosKubeletLog(Default::default()),
+        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::KubeletLog(Default::default()),
     }
     /// Memory and CPU of the machine (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
-    TalosMachine {
+    MachineMetrics {
         noun: "the machine's CPU, memory and disks",
         name: "talos.machine", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
-        interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::TalosMachine(Default::default()),
+        interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::MachineMetrics(Default::default()),
     }
     /// The kernel log: OOM kills, disk errors, hung tasks, clock source (Talos `Dmesg`).
-    TalosDmesg {
+    KernelLog {
         noun: "the kernel log",
         name: "talos.dmesg", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
-        interval: ms(30_000), deadline: ms(3_000), empty_facts: || ProbeData::TalosDmesg(Default::default()),
+        interval: ms(30_000), deadline: ms(3_000), empty_facts: || ProbeData::KernelLog(Default::default()),
     }
     /// The member's status: leader, term, alarms, database size (etcd `Maintenance.Status`). It needs no quorum.
     EtcdStatus {
@@ -218,10 +218,10 @@ probes! {
         interval: ms(10_000), deadline: ms(8_000), empty_facts: || ProbeData::HypervisorVm(Default::default()),
     }
     /// The stage of the machine, such as `running` or `upgrading` (Talos `MachineStatus`).
-    TalosStage {
+    BootStage {
         noun: "the machine's stage",
         name: "talos.stage", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
-        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::TalosStage(String::new()),
+        interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::BootStage(BootStage::Other(String::new())),
     }
     /// What Cluster API has marked on the node's Machine or its Cluster. One list serves all nodes.
     ClusterApi {
@@ -230,10 +230,10 @@ probes! {
         interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::ClusterApi(Default::default()),
     }
     /// Which machine answers at the node's address: host name, certificate and etcd member, over a new connection.
-    TalosIdentity {
+    MachineIdentity {
         noun: "the machine's identity",
         name: "talos.identity", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
-        interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::TalosIdentity(Default::default()),
+        interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::MachineIdentity(Default::default()),
     }
     /// The Kubernetes version of the API server (`/version`).
     ApiserverVersion {
@@ -283,13 +283,13 @@ probes! {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeData {
     /// The services of the machine and its Talos version.
-    TalosServices(TalosServices),
+    NodeServices(NodeServices),
     /// The containers of the static pods.
-    TalosContainers(Vec<PodContainer>),
+    NodeContainers(Vec<PodContainer>),
     /// What a machine's logs say about an API server that does not run.
-    TalosKubeletLog(KubeletLog),
+    KubeletLog(KubeletLog),
     /// What the kernel log says about killed processes, failing disks and hangs.
-    TalosDmesg(KernelLog),
+    KernelLog(KernelLog),
     /// The status of one etcd member.
     EtcdStatus(EtcdStatus),
     /// A read succeeded.
@@ -302,7 +302,7 @@ pub enum ProbeData {
     /// One scrape of a member's metrics.
     EtcdMetrics(Box<EtcdMetrics>),
     /// One sample of a machine's metrics.
-    TalosMachine(Box<TalosMachine>),
+    MachineMetrics(Box<MachineMetrics>),
     /// The state of an API server.
     Apiserver(ApiserverStatus),
     /// The response at the VIP.
@@ -319,12 +319,12 @@ pub enum ProbeData {
     HypervisorHost(Box<HypervisorHost>),
     /// The virtual machine of a node.
     HypervisorVm(Box<VirtualMachine>),
-    /// The result of [`ProbeKind::TalosStage`]: the Talos stage, such as `running` or `upgrading`.
-    TalosStage(String),
+    /// The result of [`ProbeKind::BootStage`]: the Talos stage, such as `running` or `upgrading`.
+    BootStage(BootStage),
     /// Of [`ProbeKind::ClusterApi`].
     ClusterApi(ClusterApiState),
-    /// Of [`ProbeKind::TalosIdentity`].
-    TalosIdentity(MachineIdentity),
+    /// Of [`ProbeKind::MachineIdentity`].
+    MachineIdentity(MachineIdentity),
     /// Of [`ProbeKind::ApiserverVersion`]: Kubernetes' version tag, such as `v1.34.4`.
     ApiserverVersion(String),
     /// Of [`ProbeKind::EtcdNodeLeases`].
@@ -367,17 +367,17 @@ macro_rules! probe_facts {
 
 // The kinds whose facts have a type of their own. The names are those in `ProbeData`.
 probe_facts! {
-    TalosServices: TalosServices,
-    TalosContainers: Vec<PodContainer>,
-    TalosMachine: TalosMachine,
+    NodeServices: NodeServices,
+    NodeContainers: Vec<PodContainer>,
+    MachineMetrics: MachineMetrics,
     EtcdStatus: EtcdStatus,
     EtcdMembers: EtcdMembers,
     EtcdMetrics: EtcdMetrics,
     Apiserver: ApiserverStatus,
     HypervisorHost: HypervisorHost,
     HypervisorVm: VirtualMachine,
-    TalosIdentity: MachineIdentity,
-    TalosKubeletLog: KubeletLog,
+    MachineIdentity: MachineIdentity,
+    KubeletLog: KubeletLog,
     EtcdNodeLeases: NodeLeases,
     Certificates: Vec<ServerCertificate>,
     EtcdLeaders: LeaderLeases,
@@ -459,8 +459,8 @@ impl ProbeKind {
     /// Returns how long a result stays valid while Talos's watches report no change; `None` if every round probes.
     pub fn watch_validity(self) -> Option<Duration> {
         match self {
-            ProbeKind::TalosServices | ProbeKind::TalosContainers => Some(ms(60_000)),
-            ProbeKind::TalosDmesg | ProbeKind::TalosStage | ProbeKind::TalosIdentity => Some(ms(900_000)),
+            ProbeKind::NodeServices | ProbeKind::NodeContainers => Some(ms(60_000)),
+            ProbeKind::KernelLog | ProbeKind::BootStage | ProbeKind::MachineIdentity => Some(ms(900_000)),
             _ => None,
         }
     }

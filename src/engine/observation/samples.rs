@@ -86,7 +86,7 @@ pub struct HistogramSample {
 
 /// One sample of a machine's own metrics.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct TalosMachine {
+pub struct MachineMetrics {
     /// Its total memory.
     pub memory_total_bytes: u64,
     /// The memory that is available without swapping (`MemAvailable`).
@@ -189,6 +189,8 @@ pub struct CredentialInfo {
     pub problem: Option<String>,
     /// The organizations in its certificate: for Talos the roles, for Kubernetes the groups.
     pub groups: Vec<String>,
+    /// What it allows on the nodes. `None` if it is not for the nodes, or names no role.
+    pub node_access: Option<super::NodeAccess>,
     /// Its file names the cluster's VIP as the server address.
     pub uses_vip: bool,
     /// The port at which defib uses it. `None` in recordings of older versions; the same applies to all fields below.

@@ -13,10 +13,9 @@
 use std::time::Duration;
 
 use crate::action::Action;
-use crate::check::undisturbed::STAGE_RUNNING;
 use crate::check::{CheckContext, SafetyCheck};
 use crate::diagnosis::machine::kubelet_left_stopped;
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{BootStage, ProbeKind, ProbeTarget};
 use crate::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
 use crate::reason::{ReasonMessage, reason};
 use crate::safety::blocker::{Blocker, UnblockCondition};
@@ -63,7 +62,7 @@ static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(context: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    [ProbeKind::TalosServices, ProbeKind::TalosMachine, ProbeKind::TalosStage]
+    [ProbeKind::NodeServices, ProbeKind::MachineMetrics, ProbeKind::BootStage]
         .map(|kind| (context.probe_target(), kind))
         .to_vec()
 }
@@ -108,10 +107,10 @@ fn check_machine_undisturbed(context: &CheckContext<'_>, run: &str, age: Duratio
     let node = context.target_node;
     match view.uptime(node) {
         None => {
-            let cause = view.unknown_reason(node, ProbeKind::TalosMachine);
+            let cause = view.unknown_reason(node, ProbeKind::MachineMetrics);
             return OWN_RESTART_CHECK.block(
                 reason!("defib cannot tell whether {node} booted since {run}: {why}", node, run, why = cause),
-                UnblockCondition::FreshProbe(ProbeKind::TalosMachine),
+                UnblockCondition::FreshProbe(ProbeKind::MachineMetrics),
             );
         }
         Some(uptime) if uptime <= age => {
@@ -122,9 +121,9 @@ fn check_machine_undisturbed(context: &CheckContext<'_>, run: &str, age: Duratio
         }
         Some(_) => {}
     }
-    let stage_probed = view.settings.enabled_probes.contains(&ProbeKind::TalosStage);
+    let stage_probed = view.settings.enabled_probes.contains(&ProbeKind::BootStage);
     match view.stage(node) {
-        Ok(STAGE_RUNNING) => {}
+        Ok(BootStage::Running) => {}
         Ok(stage) => {
             return OWN_RESTART_CHECK.block(
                 reason!("Talos reports the stage of {node} as {stage}", node, stage),
@@ -134,7 +133,7 @@ fn check_machine_undisturbed(context: &CheckContext<'_>, run: &str, age: Duratio
         Err(cause) if stage_probed => {
             return OWN_RESTART_CHECK.block(
                 reason!("defib cannot tell whether {node} is being upgraded or rebooted: {why}", node, why = cause),
-                UnblockCondition::FreshProbe(ProbeKind::TalosStage),
+                UnblockCondition::FreshProbe(ProbeKind::BootStage),
             );
         }
         Err(_) => {}
@@ -157,14 +156,15 @@ mod tests {
     use crate::diagnosis::machine::kubelet_left_stopped::find_interrupted_restart;
     use crate::interface::settings::{ClusterSettings, OperatingMode};
     use crate::observation::{
-        Observation, ProbeData, ProbeOutcome, ProbePath, TalosMachine, TalosService, TalosServices,
+        MachineMetrics, NodeService, NodeServices, Observation, ProbeData, ProbeOutcome, ProbePath,
     };
+    use crate::platform::talos;
     use crate::safety::ledger::{ActionLedger, Reservation, RunEffect, UnconfirmedRestart};
     use crate::state::store::ObservationStore;
     use crate::state::view::{ClusterView, FleetContext};
     use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
-    const PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::TalosServices, ProbeKind::TalosMachine];
+    const PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::NodeServices, ProbeKind::MachineMetrics];
     const NOW: ClockReading = ClockReading { mono: MonotonicTime(100_000_000), wall: UnixMs(900_000_000) };
 
     fn ago(seconds: u64) -> UnixMs {
@@ -191,18 +191,19 @@ mod tests {
     fn observe_kubelet(state: &str, ran_ago_s: u64, uptime_s: u64) -> ObservationStore {
         let mut store = ObservationStore::default();
         let ran_at = Some(ago(ran_ago_s));
-        let kubelet = TalosService {
+        let kubelet = talos::translate_service(NodeService {
             was_healthy: true,
             id: "kubelet".to_owned(),
-            state: state.to_owned(),
+            state_name: state.to_owned(),
             healthy: None,
             ran_at,
             last_event: String::new(),
-        };
-        let services = TalosServices { services: vec![kubelet], ..TalosServices::default() };
+            ..NodeService::default()
+        });
+        let services = NodeServices { services: vec![kubelet], ..NodeServices::default() };
         let boot_time_s = ago(uptime_s).0.unsigned_abs() / 1_000;
-        let machine = TalosMachine { boot_time_s, ..TalosMachine::default() };
-        let facts = [ProbeData::TalosServices(services), ProbeData::TalosMachine(Box::new(machine))];
+        let machine = MachineMetrics { boot_time_s, ..MachineMetrics::default() };
+        let facts = [ProbeData::NodeServices(services), ProbeData::MachineMetrics(Box::new(machine))];
         for (kind, facts) in PROBE_KINDS.into_iter().zip(facts) {
             let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
             let at = NOW.mono;

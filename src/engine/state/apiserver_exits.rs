@@ -29,7 +29,7 @@ impl ApiserverExits {
             return;
         };
         match facts {
-            ProbeData::TalosKubeletLog(KubeletLog { last_exit: Some(exit), .. }) => {
+            ProbeData::KubeletLog(KubeletLog { last_exit: Some(exit), .. }) => {
                 let repeats = match self.0.get(node) {
                     Some((previous, read_at, repeats))
                         if previous.log_line == exit.log_line && !exit.log_line.is_empty() =>
@@ -82,7 +82,7 @@ mod tests {
         let observation = |at_s: u64, facts: ProbeData| {
             let target = ProbeTarget::Node("prod".to_owned(), node.clone());
             let at = MonotonicTime(at_s * 1_000);
-            let kind = ProbeKind::TalosKubeletLog;
+            let kind = ProbeKind::KubeletLog;
             Observation {
                 target,
                 path: ProbePath::Talos,
@@ -92,7 +92,7 @@ mod tests {
                 outcome: ProbeOutcome::Healthy(facts),
             }
         };
-        let log = |exit| ProbeData::TalosKubeletLog(KubeletLog { last_exit: exit, ..KubeletLog::default() });
+        let log = |exit| ProbeData::KubeletLog(KubeletLog { last_exit: exit, ..KubeletLog::default() });
         let mut exits = ApiserverExits::default();
         let exit =
             ContainerExit { cause: ExitCause::File, log_line: "open ca.crt".to_owned(), age: Duration::from_secs(5) };

@@ -66,8 +66,8 @@ impl MemberLivenessTracker {
                 state.serving_since = since(matches!(outcome, ProbeOutcome::Healthy(_)), state.serving_since);
                 state.has_served |= state.serving_since.is_some();
             }
-            (_, ProbeOutcome::Healthy(ProbeData::TalosServices(services))) => {
-                state.has_responded &= services.service("etcd").is_none_or(|etcd| etcd.is_running());
+            (_, ProbeOutcome::Healthy(ProbeData::NodeServices(services))) => {
+                state.has_responded &= services.etcd().is_none_or(|etcd| etcd.is_running());
             }
             _ => {}
         }

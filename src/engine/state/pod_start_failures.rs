@@ -25,18 +25,18 @@ impl PodStartFailures {
             return;
         };
         match facts {
-            ProbeData::TalosKubeletLog(KubeletLog { pod_failure: Some(failure), .. }) => {
+            ProbeData::KubeletLog(KubeletLog { pod_failure: Some(failure), .. }) => {
                 self.0.insert(node.clone(), (failure.clone(), observation.sent_at));
             }
             // The kubelet waits to start an existing container, so it has made progress.
-            ProbeData::TalosKubeletLog(KubeletLog { back_off: Some(_), .. }) => drop(self.0.remove(node)),
+            ProbeData::KubeletLog(KubeletLog { back_off: Some(_), .. }) => drop(self.0.remove(node)),
             // The runtime also logs the end of a pull.
-            ProbeData::TalosKubeletLog(_)
+            ProbeData::KubeletLog(_)
                 if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartProblem::Pulling) =>
             {
                 self.0.remove(node);
             }
-            ProbeData::TalosContainers(containers) if is_apiserver_running(containers) => drop(self.0.remove(node)),
+            ProbeData::NodeContainers(containers) if is_apiserver_running(containers) => drop(self.0.remove(node)),
             _ => {}
         }
     }
@@ -58,7 +58,7 @@ mod tests {
     fn observation(at_s: u64, facts: ProbeData) -> Observation {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
         let at = MonotonicTime(at_s * 1_000);
-        let kind = ProbeKind::TalosKubeletLog;
+        let kind = ProbeKind::KubeletLog;
         Observation {
             target,
             path: ProbePath::Talos,
@@ -74,7 +74,7 @@ mod tests {
         let failure = failure.map(|_| PodStartFailure { kind: PodStartProblem::Image, message: String::new(), age });
         let length = Duration::from_secs(10);
         let back_off = back_off.then_some(CrashLoopBackOff { length, first_logged_ago: age, last_logged_ago: age });
-        ProbeData::TalosKubeletLog(KubeletLog { pod_failure: failure, back_off, last_exit: None })
+        ProbeData::KubeletLog(KubeletLog { pod_failure: failure, back_off, last_exit: None })
     }
 
     #[test]
@@ -85,7 +85,7 @@ mod tests {
             failures.get(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|(_, age)| age.as_secs())
         };
         let containers = |running| {
-            ProbeData::TalosContainers(vec![PodContainer {
+            ProbeData::NodeContainers(vec![PodContainer {
                 name: APISERVER.to_owned(),
                 running,
                 ..PodContainer::default()

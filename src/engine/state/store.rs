@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use self::changes::ChangeTracker;
 use crate::observation::{
-    APISERVER, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData, ProbeKind,
-    ProbeOutcome, ProbeTarget, VmState, VmStopInitiator,
+    APISERVER, BootStage, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData,
+    ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
 use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
@@ -40,7 +40,7 @@ pub struct ObservationStore {
     cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
     pub(crate) changes: ChangeTracker,
     /// The last known Talos stage of each machine. A machine that is off cannot report how it shut down.
-    pub(crate) stages: BTreeMap<NodeName, String>,
+    pub(crate) stages: BTreeMap<NodeName, BootStage>,
     /// The last known VM IDs. An operator needs them when the hypervisor does not respond.
     pub(crate) vm_ids: BTreeMap<NodeName, u64>,
     /// What an operator needs to know about the hypervisor hosts, even after they recover or stop responding.
@@ -112,7 +112,7 @@ impl ObservationStore {
         if let ProbeTarget::Node(_, node) = &observation.target
             && let ProbeOutcome::Healthy(facts) = &observation.outcome
         {
-            if !unchanged && let ProbeData::TalosContainers(containers) = facts {
+            if !unchanged && let ProbeData::NodeContainers(containers) = facts {
                 self.track_pod(node, containers, observation.finished_at);
             }
             self.retain_facts(node, facts, observation.finished_at);
@@ -154,7 +154,7 @@ impl ObservationStore {
             },
         };
         let log_unreadable =
-            observation.kind == ProbeKind::TalosDmesg && !matches!(observation.outcome, ProbeOutcome::Healthy(_));
+            observation.kind == ProbeKind::KernelLog && !matches!(observation.outcome, ProbeOutcome::Healthy(_));
         let previous = kinds.insert(observation.kind, observation);
         if log_unreadable
             && let Some(log) = previous
@@ -189,17 +189,17 @@ impl ObservationStore {
     /// Stores the facts that remain relevant after the node stops reporting them.
     fn retain_facts(&mut self, node: &NodeName, facts: &ProbeData, at: MonotonicTime) {
         match facts {
-            ProbeData::TalosStage(stage) => {
+            ProbeData::BootStage(stage) => {
                 if self.stages.get(node) != Some(stage) {
                     self.stages.insert(node.clone(), stage.clone());
                 }
-                if !["running", "booting"].contains(&stage.as_str()) {
+                if !stage.is_normal() {
                     self.intentional_shutdowns.insert(node.clone(), at);
                 }
             }
             // Talos stops etcd first when it takes the machine down.
-            ProbeData::TalosServices(services)
-                if services.service("etcd").is_some_and(|etcd| etcd.state == "Stopping") =>
+            ProbeData::NodeServices(services)
+                if services.etcd().is_some_and(|etcd| etcd.state == ServiceState::Stopping) =>
             {
                 self.intentional_shutdowns.insert(node.clone(), at);
             }
@@ -223,7 +223,7 @@ impl ObservationStore {
                 let replacement = if deleted { Some(MachineReplacement::Deleted) } else { state.replacement };
                 self.cluster_api.insert(node.clone(), (ClusterApiState { replacement, ..state.clone() }, at));
             }
-            ProbeData::TalosIdentity(identity) if !identity.matches_node(node) => {
+            ProbeData::MachineIdentity(identity) if !identity.matches_node(node) => {
                 self.foreign_machines.insert(node.clone(), (identity.host_name.clone(), at));
             }
             _ => {}

@@ -14,10 +14,10 @@ pub use self::vip::UnexpectedVipServer;
 use crate::finding::threshold::Threshold;
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
-    ApiserverStatus, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember, EtcdMembers,
-    EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelStall, KubeletLog, NodeName, Observation,
-    OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, SnapshotStatus,
-    TalosMachine, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
+    ApiserverStatus, BootStage, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember,
+    EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelStall, KubeletLog,
+    MachineMetrics, NodeName, Observation, OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome,
+    ProbeTarget, SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
 use crate::reason::{UnknownReason, reason};
 use crate::safety::ledger::{ActionLedger, WindowUsage};
@@ -216,8 +216,8 @@ impl<'a> ClusterView<'a> {
 
     /// Returns a node's kernel log if it is fresh, and the time since it was requested.
     fn fresh_kernel_log(&self, node: &NodeName) -> Option<(&'a KernelLog, Duration)> {
-        let ProbeLookup::Fresh(observation) = self.lookup_node(node, ProbeKind::TalosDmesg) else { return None };
-        let ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)) = &observation.outcome else { return None };
+        let ProbeLookup::Fresh(observation) = self.lookup_node(node, ProbeKind::KernelLog) else { return None };
+        let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
         Some((log, self.now.since(observation.sent_at)))
     }
 
@@ -236,13 +236,13 @@ impl<'a> ClusterView<'a> {
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the
     /// last readable log regardless of its age, because a disk does not repair itself.
     pub fn failing_disk(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
-        let latest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::TalosDmesg));
+        let latest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
         let last_readable = match latest {
             Some(Observation { outcome: ProbeOutcome::Healthy(_), .. }) => latest,
             _ => self.store.kernel_logs.get(node),
         };
-        let observation = self.unverified_log_for(node, ProbeKind::TalosDmesg).or(last_readable)?;
-        let ProbeOutcome::Healthy(ProbeData::TalosDmesg(log)) = &observation.outcome else { return None };
+        let observation = self.unverified_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
+        let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
         let elapsed = self.now.since(observation.sent_at);
         let errors = log.disk_errors.iter().map(|error| (error, error.age + elapsed));
         let relevant = errors.filter(|(error, ago)| error.persistent || *ago < DISK_ERROR_TTL);
@@ -267,13 +267,13 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the current time on a node's clock. A node that reports no clock is assumed to be accurate.
     pub fn node_clock(&self, node: &NodeName) -> Option<UnixMs> {
-        let offset_ms = self.get::<TalosMachine>(node).ok()?.clock_offset_ms.unwrap_or(0);
+        let offset_ms = self.get::<MachineMetrics>(node).ok()?.clock_offset_ms.unwrap_or(0);
         Some(UnixMs(self.wall.0.saturating_add(offset_ms)))
     }
 
     /// How long a node's machine has been up, by its own boot time and clock.
     pub fn uptime(&self, node: &NodeName) -> Option<Duration> {
-        let booted_ms = i64::try_from(self.get::<TalosMachine>(node).ok()?.boot_time_s).ok()?.checked_mul(1_000)?;
+        let booted_ms = i64::try_from(self.get::<MachineMetrics>(node).ok()?.boot_time_s).ok()?.checked_mul(1_000)?;
         Some(self.node_clock(node)?.since(UnixMs(booted_ms)))
     }
 
@@ -282,29 +282,29 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the filesystems are unknown.
     pub fn filesystems(&self, node: &NodeName) -> Result<&'a [FilesystemUsage], UnknownReason> {
-        match self.get::<TalosMachine>(node).ok() {
-            None => Err(self.unknown_reason(node, ProbeKind::TalosMachine)),
+        match self.get::<MachineMetrics>(node).ok() {
+            None => Err(self.unknown_reason(node, ProbeKind::MachineMetrics)),
             Some(machine) if machine.filesystems.is_empty() => {
-                Err(UnknownReason::MissingData(ProbeKind::TalosMachine, reason!("Talos reports no filesystem")))
+                Err(UnknownReason::MissingData(ProbeKind::MachineMetrics, reason!("Talos reports no filesystem")))
             }
             Some(machine) => Ok(&machine.filesystems),
         }
     }
 
-    /// Returns a node's current machine stage as reported by Talos.
+    /// Returns a node's current boot stage.
     ///
     /// # Errors
     /// Fails with the reason why the stage is unknown.
-    pub fn stage(&self, node: &NodeName) -> Result<&'a str, UnknownReason> {
-        match self.lookup_node(node, ProbeKind::TalosStage).facts() {
-            Some(ProbeData::TalosStage(stage)) => Ok(stage),
-            _ => Err(self.unknown_reason(node, ProbeKind::TalosStage)),
+    pub fn stage(&self, node: &NodeName) -> Result<&'a BootStage, UnknownReason> {
+        match self.lookup_node(node, ProbeKind::BootStage).facts() {
+            Some(ProbeData::BootStage(stage)) => Ok(stage),
+            _ => Err(self.unknown_reason(node, ProbeKind::BootStage)),
         }
     }
 
     /// The last known stage of a node's machine, whatever its age.
-    pub fn last_stage(&self, node: &NodeName) -> Option<&'a str> {
-        self.store.stages.get(node).map(String::as_str)
+    pub fn last_stage(&self, node: &NodeName) -> Option<&'a BootStage> {
+        self.store.stages.get(node)
     }
 
     /// Describes why the hypervisor considers a node's VM unhealthy; `None` if the VM is healthy or its state is
@@ -332,8 +332,8 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the value is unknown.
     pub fn steal_percent(&self, node: &NodeName) -> Result<f64, UnknownReason> {
-        self.get::<TalosMachine>(node)?;
-        self.store.windows.steal_percent(node).ok_or(UnknownReason::SingleSample(ProbeKind::TalosMachine))
+        self.get::<MachineMetrics>(node)?;
+        self.store.windows.steal_percent(node).ok_or(UnknownReason::SingleSample(ProbeKind::MachineMetrics))
     }
 
     /// Returns why this probe of a node yielded no facts: the result is unknown, or the probe failed.
@@ -416,9 +416,9 @@ impl<'a> ClusterView<'a> {
     /// one. The evidence is the kubelet's log and the latest observed exit, because a back-off never begins before an
     /// exit.
     pub fn back_off(&self, node: &NodeName) -> Option<KubeletBackOff> {
-        let lookup = self.lookup_node(node, ProbeKind::TalosKubeletLog);
+        let lookup = self.lookup_node(node, ProbeKind::KubeletLog);
         let ProbeLookup::Fresh(observation) = lookup else { return None };
-        let Some(ProbeData::TalosKubeletLog(KubeletLog { back_off: Some(back_off), .. })) = lookup.facts() else {
+        let Some(ProbeData::KubeletLog(KubeletLog { back_off: Some(back_off), .. })) = lookup.facts() else {
             return None;
         };
         let since_probe = self.now.since(observation.sent_at);

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::observation::{
-    APISERVER, CONTROLLER_MANAGER, CpuTimes, EtcdMetrics, EtcdStatus, HistogramSample, NodeName, Observation,
-    PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, SCHEDULER, TalosMachine,
+    APISERVER, CONTROLLER_MANAGER, CpuTimes, EtcdMetrics, EtcdStatus, HistogramSample, MachineMetrics, NodeName,
+    Observation, PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, SCHEDULER,
     VipStatus, VirtualMachine, VmState,
 };
 use crate::state::quantile::histogram_quantile;
@@ -42,7 +42,7 @@ const TRACKED_PODS: [&str; 3] = [APISERVER, CONTROLLER_MANAGER, SCHEDULER];
 #[derive(Clone, Debug, Default)]
 pub struct SampleWindows {
     etcd: BTreeMap<NodeName, ProcessSamples<EtcdMetrics>>,
-    machines: BTreeMap<NodeName, ProcessSamples<TalosMachine>>,
+    machines: BTreeMap<NodeName, ProcessSamples<MachineMetrics>>,
     elections: ElectionTracker,
     boots: BTreeMap<NodeName, VecDeque<MonotonicTime>>,
     /// When each machine's clock last jumped against defib's.
@@ -201,9 +201,9 @@ impl SampleWindows {
             (ProbeTarget::Node(_, node), ProbeData::EtcdMetrics(metrics)) => {
                 self.etcd.entry(node.clone()).or_default().push(at, metrics, is_same_process);
             }
-            (ProbeTarget::Node(_, node), ProbeData::TalosMachine(machine)) => self.observe_machine(node, machine, at),
+            (ProbeTarget::Node(_, node), ProbeData::MachineMetrics(machine)) => self.observe_machine(node, machine, at),
             (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
-            (ProbeTarget::Node(_, node), ProbeData::TalosContainers(containers)) => {
+            (ProbeTarget::Node(_, node), ProbeData::NodeContainers(containers)) => {
                 let starts = match self.pod_starts.get_mut(node) {
                     Some(starts) => starts,
                     None => self.pod_starts.entry(node.clone()).or_default(),
@@ -238,7 +238,7 @@ impl SampleWindows {
     }
 
     /// Adds a machine's sample, and detects clock jumps and reboots.
-    fn observe_machine(&mut self, node: &NodeName, machine: &TalosMachine, at: MonotonicTime) {
+    fn observe_machine(&mut self, node: &NodeName, machine: &MachineMetrics, at: MonotonicTime) {
         let samples = self.machines.entry(node.clone()).or_default();
         let previous = samples.0.back().map(|(_, sample)| sample);
         if let Some(before) = previous.and_then(|sample| sample.clock_offset_ms)
@@ -449,7 +449,7 @@ impl SampleWindows {
 }
 
 /// Returns the percentage of CPU time between two samples that `select` selects; `None` if no time passed.
-fn cpu_percent(earlier: &TalosMachine, later: &TalosMachine, select: fn(&CpuTimes) -> f64) -> Option<f64> {
+fn cpu_percent(earlier: &MachineMetrics, later: &MachineMetrics, select: fn(&CpuTimes) -> f64) -> Option<f64> {
     let total = later.cpu.total_s() - earlier.cpu.total_s();
     // On some hypervisors, steal may go back by a tick.
     let part = (select(&later.cpu) - select(&earlier.cpu)).max(0.0);
@@ -520,8 +520,8 @@ mod tests {
 
     fn sample_cpu(windows: &mut SampleWindows, at_s: u64, idle_s: f64, steal_s: f64) {
         let cpu = CpuTimes { idle_s, steal_s, ..CpuTimes::default() };
-        let machine = TalosMachine { cpu, ..TalosMachine::default() };
-        feed(windows, at_s, ProbeKind::TalosMachine, ProbeData::TalosMachine(machine.into()));
+        let machine = MachineMetrics { cpu, ..MachineMetrics::default() };
+        feed(windows, at_s, ProbeKind::MachineMetrics, ProbeData::MachineMetrics(machine.into()));
     }
 
     #[test]
@@ -577,8 +577,8 @@ mod tests {
         let node = "cp1".to_owned();
         for (at_s, steal_s, boot_time_s, boots) in [(0, 90.0, 500, 0), (10, 50.0, 500, 0), (20, 1.0, 900, 1)] {
             let cpu = CpuTimes { steal_s, ..CpuTimes::default() };
-            let machine = TalosMachine { cpu, boot_time_s, ..TalosMachine::default() };
-            feed(&mut windows, at_s, ProbeKind::TalosMachine, ProbeData::TalosMachine(machine.into()));
+            let machine = MachineMetrics { cpu, boot_time_s, ..MachineMetrics::default() };
+            feed(&mut windows, at_s, ProbeKind::MachineMetrics, ProbeData::MachineMetrics(machine.into()));
             assert_eq!((windows.steal_percent(&node), windows.boots_since(&node, MonotonicTime(0))), (None, boots));
         }
     }
@@ -616,7 +616,7 @@ mod tests {
             let name = APISERVER.to_owned();
             let id = at_ms.to_string();
             let container = PodContainer { name, id, running: true, ..PodContainer::default() };
-            feed(&mut windows, 0, ProbeKind::TalosContainers, ProbeData::TalosContainers(vec![container]));
+            feed(&mut windows, 0, ProbeKind::NodeContainers, ProbeData::NodeContainers(vec![container]));
         }
         assert!(windows.etcd.values().all(|samples| samples.0.len() <= MAX_SAMPLES));
         assert!(windows.boots_since(&node, MonotonicTime(0)) <= MAX_EVENTS);

@@ -81,20 +81,29 @@ pub(crate) fn split_variant(value: &Value) -> Result<(&str, &Value), DecodeError
 }
 
 /// Implements the storage of structs. Each field has an explicit key, so that renaming it does not change a recording.
-/// The value after `or` is the default for a key that older versions did not write.
+/// The value after `or` is the default for a key that older versions did not write. Fields after a semicolon are not
+/// stored: the function after `=>` derives them from the others.
 macro_rules! fields {
     (@decode $value:ident $key:literal) => { decode_field($value, $key)? };
     (@decode $value:ident $key:literal $absent:expr) => {
         if $value.get($key).is_none() { $absent } else { decode_field($value, $key)? }
     };
-    ($($type:ident { $($field:ident: $key:literal $(or $absent:expr)?),* $(,)? })*) => {$(
+    ($($type:ident {
+        $($field:ident: $key:literal $(or $absent:expr)?),* $(,)?
+        $(; $($derived:ident),+ => $derive:path)?
+    })*) => {$(
         impl RecordingCodec for $type {
             fn encode(&self) -> Value {
                 Value::Object(Map::from_iter([$(($key.to_owned(), self.$field.encode())),*]))
             }
 
             fn decode(value: &Value) -> Result<Self, DecodeError> {
-                Ok($type { $($field: fields!(@decode value $key $($absent)?)),* })
+                let decoded = $type {
+                    $($field: fields!(@decode value $key $($absent)?),)*
+                    $($($derived: Default::default(),)+)?
+                };
+                $(let decoded = $derive(decoded);)?
+                Ok(decoded)
             }
         }
     )*};

@@ -6,7 +6,7 @@ use defib_engine::diagnosis;
 use defib_engine::finding::threshold::{CLOSES_AFTER, OPENS_AFTER, ThresholdOverrides};
 use defib_engine::finding::{FindingKey, FindingSubject};
 use defib_engine::interface::record::StepId;
-use defib_engine::observation::VmStopInitiator;
+use defib_engine::observation::{BootStage, VmStopInitiator};
 use defib_engine::safety::ledger::{RunEffect, TimestampedRow};
 use defib_engine::safety::limit::{DisruptionLimits, RateLimit};
 use defib_engine::time::debounce::DebounceTiming;
@@ -165,5 +165,15 @@ impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
             at: decode_field(value, "at")?,
             age: decode_field(value, "age")?,
         })
+    }
+}
+
+impl RecordingCodec for BootStage {
+    fn encode(&self) -> Value {
+        Value::from(self.name())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Ok(BootStage::from_name(&String::decode(value)?))
     }
 }

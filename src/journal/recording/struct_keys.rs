@@ -8,11 +8,12 @@ use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::observation::{
     ApiserverStatus, ClusterApiState, ContainerExit, CpuTimes, CrashLoopBackOff, CredentialInfo, DiskError, DiskStats,
     EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask,
-    HypervisorHost, KernelLog, KernelStall, KubeletLog, LeaderLeases, MachineIdentity, MemoryConsumer, NewWorkloads,
-    NodeLeases, Observation, OomKill, OomReport, PodContainer, PodStartFailure, ServerCertificate, ShippedLogs,
-    SnapshotInfo, SnapshotStatus, StartedHostTask, SubsystemHealth, TalosMachine, TalosService, TalosServices,
-    VipStatus, VirtualMachine, VmPermissions, WorkerMachine, WorkerNode, WorkerPool, WorkerVm,
+    HypervisorHost, KernelLog, KernelStall, KubeletLog, LeaderLeases, MachineIdentity, MachineMetrics, MemoryConsumer,
+    NewWorkloads, NodeLeases, NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer,
+    PodStartFailure, ProbeKind, ServerCertificate, ShippedLogs, SnapshotInfo, SnapshotStatus, StartedHostTask,
+    SubsystemHealth, VipStatus, VirtualMachine, VmPermissions, WorkerMachine, WorkerNode, WorkerPool, WorkerVm,
 };
+use defib_engine::platform::{Platform, talos};
 use defib_engine::safety::ledger::{PlaybookAck, Reservation, UnconfirmedRestart};
 use defib_engine::safety::maintenance::MaintenanceWindow;
 use defib_engine::safety::pause::ClusterPause;
@@ -21,6 +22,12 @@ use defib_engine::state::route::ApiRoute;
 use serde_json::{Map, Value};
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, fields};
+
+/// Sets the platform of recorded settings, as the configuration does: by whether there is a Talos credential.
+fn infer_platform(settings: ClusterSettings) -> ClusterSettings {
+    let has_talos = settings.enabled_probes.contains(&ProbeKind::NodeServices);
+    ClusterSettings { platform: if has_talos { Platform::Talos } else { Platform::Kubeadm }, ..settings }
+}
 
 fields! {
     Observation {
@@ -31,14 +38,15 @@ fields! {
         finished_at: "at",
         outcome: "seen",
     }
-    TalosServices { version: "version", services: "services" }
-    TalosService {
+    NodeServices { version: "version", services: "services" }
+    NodeService {
         id: "id",
-        state: "state",
+        state_name: "state",
         healthy: "healthy",
         ran_at: "ran_at",
         last_event: "said" or String::new(),
-        was_healthy: "was_healthy" or false,
+        was_healthy: "was_healthy" or false;
+        role, state => talos::translate_service
     }
     PodContainer {
         name: "name",
@@ -150,7 +158,7 @@ fields! {
         resident_bytes: "resident_bytes",
     }
     HistogramSample { buckets: "buckets", sum: "sum", count: "count" }
-    TalosMachine {
+    MachineMetrics {
         memory_total_bytes: "memory_total_bytes",
         memory_available_bytes: "memory_available_bytes",
         boot_time_s: "boot_time_s",
@@ -279,7 +287,8 @@ fields! {
         certificate_file: "certificate_file",
         ca_file: "authority_file",
         ca_not_after: "authority_not_after",
-        lifetime: "lifetime",
+        lifetime: "lifetime";
+        node_access => talos::translate_credential
     }
     ServerCertificate {
         server: "server",
@@ -308,7 +317,8 @@ fields! {
         disallowed_reasons: "not_armed" or Vec::new(),
         maintenance_windows: "maintenance",
         thresholds: "thresholds",
-        vip_provider: "vip_provider",
+        vip_provider: "vip_provider";
+        platform => infer_platform
     }
     MaintenanceWindow {
         days: "days",

@@ -10,7 +10,7 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::{
     IncidentState, JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent,
 };
-use defib_engine::observation::{NodeName, ProbeKind};
+use defib_engine::observation::{BootStage, NodeName, ProbeKind};
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_simulator::fault::{BASIC_FAULTS, Fault};
 use defib_simulator::vip::VipMode;
@@ -108,7 +108,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         (VmState::Unknown(text()), VmStopInitiator::Guest),
     ];
     let vms = states.map(|state| observed(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(state)))));
-    let stage = observed(ProbeKind::TalosStage, ProbeData::TalosStage("upgrading".to_owned()));
+    let stage = observed(ProbeKind::BootStage, ProbeData::BootStage(BootStage::Upgrading));
     let cluster_api =
         ClusterApiState { paused: Some("the cluster".to_owned()), remediating: true, ..ClusterApiState::default() };
     let cluster_api = observed(ProbeKind::ClusterApi, ProbeData::ClusterApi(cluster_api));

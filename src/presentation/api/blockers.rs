@@ -151,7 +151,7 @@ mod tests {
             ])),
             [0, 1, 0]
         );
-        let unresponsive = [ProbeKind::TalosServices, ProbeKind::TalosIdentity, ProbeKind::TalosMachine];
+        let unresponsive = [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::MachineMetrics];
         let unresponsive = unresponsive.map(|kind| ("identity", UnblockCondition::FreshProbe(kind)));
         assert_eq!(distinct_blockers(&make_blockers(&unresponsive)).len(), 1, "one machine that does not answer");
     }

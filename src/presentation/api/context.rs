@@ -3,6 +3,7 @@
 use defib_engine::diagnosis::TemplateVars;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
+use defib_engine::platform::Platform;
 
 /// The facts about a watched cluster that come from its configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,8 +17,7 @@ pub struct WatchedCluster {
     pub servers: Vec<String>,
     /// The VIP, if it has one.
     pub vip: Option<String>,
-    /// Its machines run Talos, judging by its credentials.
-    pub talos: bool,
+    pub platform: Platform,
     /// The playbooks that may run in mode act.
     pub allowed_playbooks: Vec<String>,
     /// Whether other clusters are watched too, so that some commands must name this one.

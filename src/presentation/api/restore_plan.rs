@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use defib_engine::incident::restoration;
 use defib_engine::incident::restoration::EtcdCopySource;
+use defib_engine::platform::Platform;
 use serde::{Deserialize, Serialize};
 
 /// How an operator would restore etcd.
@@ -52,11 +53,11 @@ pub struct RestoreCommand {
     pub command: String,
 }
 
-/// Builds the restore plan. `addresses` maps node names to addresses. The commands differ without `talos`.
+/// Builds the restore plan. `addresses` maps node names to addresses.
 pub(crate) fn build_restore_plan(
     plan: &restoration::EtcdRestorePlan,
     addresses: &BTreeMap<&str, &str>,
-    talos: bool,
+    platform: Platform,
 ) -> RestorePlanJson {
     let to_json = |copy: &restoration::EtcdDataCopy| EtcdDataCopyJson {
         node: copy.node.clone(),
@@ -71,7 +72,7 @@ pub(crate) fn build_restore_plan(
         source_node: best.map(|best| best.node.clone()),
         refusal: plan.restore_from.as_ref().err().cloned(),
         commands: match best {
-            Some(best) if talos => talos_commands(best, &plan.copies, addresses),
+            Some(best) if platform == Platform::Talos => talos_commands(best, &plan.copies, addresses),
             Some(best) => manual_commands(best),
             None => Vec::new(),
         },
@@ -213,7 +214,8 @@ mod tests {
     #[test]
     fn commands_use_addresses_and_back_up_before_erasing() {
         let addresses = BTreeMap::from([("cp1", "192.0.2.11"), ("cp2", "192.0.2.12"), ("cp3", "192.0.2.13")]);
-        let from_member = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, true);
+        let from_member =
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, Platform::Talos);
         let step: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
         let erase = |node: u8| {
             format!(
@@ -234,11 +236,13 @@ mod tests {
         assert!(from_member.first_step.starts_with("Repair cp2 or cp3; one is enough."), "{}", from_member.first_step);
         assert!(from_member.commands.iter().filter(|step| step.purpose.starts_with("ERASES")).count() == 3);
 
-        let from_file = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Machine), &addresses, true);
+        let from_file =
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Machine), &addresses, Platform::Talos);
         assert!(from_file.commands[0].command.contains("read /var/lib/etcd/member/snap/db > ./etcd-cp1.db"));
         assert!(from_file.commands[7].command.ends_with(" --recover-skip-hash-check"));
 
-        let without_talos = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, false);
+        let without_talos =
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, Platform::Kubeadm);
         assert_eq!(without_talos.commands[0].command, "defib snapshot --node cp1 ./etcd-cp1.db");
         assert!(without_talos.commands.iter().all(|step| !step.command.contains("talosctl")));
     }
@@ -248,7 +252,7 @@ mod tests {
         let refused = build_restore_plan(
             &engine_plan(Err("the copy of cp2 may be newer"), EtcdCopySource::Member),
             &BTreeMap::new(),
-            true,
+            Platform::Talos,
         );
         assert_eq!((refused.commands.len(), refused.source_node.as_deref()), (0, None));
         let text = refused.render_lines(|_| "03:12".to_owned()).join("\n");

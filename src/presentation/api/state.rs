@@ -385,7 +385,7 @@ pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterS
     let names = state_context.cluster.nodes.iter().map(String::as_str);
     let addresses = names.zip(state_context.cluster.addresses.iter().map(String::as_str)).collect();
     let restore_plan =
-        status.restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.talos));
+        status.restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.platform));
     let proposal = proposal_to_json(context, status);
     let harm = harm_to_json(&state_context.cluster.name, status);
     let route = ApiRouteJson::from_route(context, &status.route);

@@ -64,7 +64,7 @@ mod tests {
             text: "refused".to_owned(),
             explained_by: Vec::new(),
         };
-        let containers = UnknownReason::NotConfigured(ProbeKind::TalosContainers);
+        let containers = UnknownReason::NotConfigured(ProbeKind::NodeContainers);
         let unknown = |rule, node, layer, reason| UnknownCondition {
             key: key(rule, node),
             layer,

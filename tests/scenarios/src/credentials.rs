@@ -2,7 +2,7 @@
 //! (`config::ClusterConfig::enabled_probes`).
 
 use defib_engine::observation::{
-    CredentialInfo, ProbeFailure, ProbeOutcome, ProbeRequirement, TimeoutStage, UnknownCause,
+    CredentialInfo, NodeAccess, ProbeFailure, ProbeOutcome, ProbeRequirement, TimeoutStage, UnknownCause,
 };
 use defib_engine::time::UnixMs;
 
@@ -77,6 +77,7 @@ pub(crate) fn initial_credentials(names: &[&'static str]) -> Vec<CredentialInfo>
     let credential = |name: &str| CredentialInfo {
         purpose: name.to_owned(),
         not_after: Some(UnixMs(WALL_START_MS).after(YEAR)),
+        node_access: if name == "talos" { Some(NodeAccess::Operate) } else { None },
         groups: if name == "talos" { vec!["os:operator".to_owned()] } else { Vec::new() },
         port: match name {
             "kubernetes" => Some(6_443),

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use defib_engine::observation::{
-    CpuTimes, EtcdMetrics, FilesystemUsage, HistogramSample, MemoryConsumer, OomKill, OomReport, OomScope, TalosMachine,
+    CpuTimes, EtcdMetrics, FilesystemUsage, HistogramSample, MachineMetrics, MemoryConsumer, OomKill, OomReport,
+    OomScope,
 };
 use defib_engine::time::MonotonicTime;
 
@@ -233,9 +234,9 @@ impl SimNodeMetrics {
     }
 
     /// Returns one sample of the machine's metrics.
-    pub(crate) fn sample_machine(&self, sent: MonotonicTime) -> TalosMachine {
+    pub(crate) fn sample_machine(&self, sent: MonotonicTime) -> MachineMetrics {
         let total = self.memory_mib << 20;
-        TalosMachine {
+        MachineMetrics {
             filesystems: vec![FilesystemUsage {
                 mounted_on: "/var".to_owned(),
                 size_bytes: 100 * GIB,
@@ -253,7 +254,7 @@ impl SimNodeMetrics {
             },
             clock_offset_ms: Some(self.clock_ms),
             clock_uncertainty_ms: 1,
-            ..TalosMachine::default()
+            ..MachineMetrics::default()
         }
     }
 }

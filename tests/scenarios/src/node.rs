@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    ApiserverStatus, ClusterApiState, CrashLoopBackOff, EtcdMember, EtcdMembers, EtcdStatus, KernelLog, KubeletLog,
-    LeaderLeases, MachineReplacement, NodeName, PodContainer, ProbeData, ProbeFailure, ProbeKind, TalosService,
-    TalosServices, TimeoutStage, TlsServer, VipStatus,
+    ApiserverStatus, BootStage, ClusterApiState, CrashLoopBackOff, EtcdMember, EtcdMembers, EtcdStatus, KernelLog,
+    KubeletLog, LeaderLeases, MachineReplacement, NodeName, NodeService, NodeServices, PodContainer, ProbeData,
+    ProbeFailure, ProbeKind, TimeoutStage, TlsServer, VipStatus,
 };
+use defib_engine::platform::talos;
 use defib_engine::time::MonotonicTime;
 
 use super::address_overrides::AddressOverrides;
@@ -335,9 +336,9 @@ impl SimNode {
 
     pub(super) fn facts(&self, kind: ProbeKind, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
         match kind {
-            ProbeKind::TalosServices => self.services_data(),
-            ProbeKind::TalosContainers => self.containers_data(),
-            ProbeKind::TalosKubeletLog => ProbeData::TalosKubeletLog(KubeletLog {
+            ProbeKind::NodeServices => self.services_data(),
+            ProbeKind::NodeContainers => self.containers_data(),
+            ProbeKind::KubeletLog => ProbeData::KubeletLog(KubeletLog {
                 back_off: self.back_off.map(|(length, logged_at)| CrashLoopBackOff {
                     length,
                     first_logged_ago: sent.since(logged_at),
@@ -347,10 +348,10 @@ impl SimNode {
                 }),
                 ..self.logs.kubelet_log(sent)
             }),
-            ProbeKind::TalosDmesg => {
+            ProbeKind::KernelLog => {
                 let kill = |(process, at): &(&str, MonotonicTime)| self.metrics.oom_kill(process, sent.since(*at));
                 let oom_kills = self.oom_kills.iter().map(kill).collect();
-                ProbeData::TalosDmesg(KernelLog { oom_kills, ..self.logs.kernel_log(sent) })
+                ProbeData::KernelLog(KernelLog { oom_kills, ..self.logs.kernel_log(sent) })
             }
             ProbeKind::EtcdStatus => ProbeData::EtcdStatus(EtcdStatus {
                 cluster_id: self.cluster_id,
@@ -376,29 +377,32 @@ impl SimNode {
             ProbeKind::EtcdMetrics => {
                 ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent)))
             }
-            ProbeKind::TalosMachine => ProbeData::TalosMachine(Box::new(self.metrics.sample_machine(sent))),
-            ProbeKind::TalosStage => ProbeData::TalosStage(self.stage.clone()),
+            ProbeKind::MachineMetrics => ProbeData::MachineMetrics(Box::new(self.metrics.sample_machine(sent))),
+            ProbeKind::BootStage => ProbeData::BootStage(BootStage::from_name(&self.stage)),
             ProbeKind::ClusterApi => ProbeData::ClusterApi(self.cluster_api.clone()),
-            ProbeKind::TalosIdentity => ProbeData::TalosIdentity(self.address.identity(&self.name, self.member_id)),
+            ProbeKind::MachineIdentity => ProbeData::MachineIdentity(self.address.identity(&self.name, self.member_id)),
             ProbeKind::Certificates => ProbeData::Certificates(self.certificates.served(&self.name, sent)),
             _ => kind.empty_facts(),
         }
     }
 
     fn services_data(&self) -> ProbeData {
-        let service = |(id, state): (&&str, &String)| TalosService {
-            last_event: self.edge_cases.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
-            was_healthy: !matches!(
-                self.responses.get(&ProbeKind::EtcdStatus),
-                Some(SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
-            ),
-            id: (*id).to_owned(),
-            state: state.clone(),
-            healthy: Some(state == "Running" && !self.edge_cases.unhealthy.contains(*id)),
-            ran_at: (*id == "kubelet").then(|| wall_clock(self.kubelet_changed_at)),
+        let service = |(id, state): (&&str, &String)| {
+            talos::translate_service(NodeService {
+                last_event: self.edge_cases.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
+                was_healthy: !matches!(
+                    self.responses.get(&ProbeKind::EtcdStatus),
+                    Some(SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
+                ),
+                id: (*id).to_owned(),
+                state_name: state.clone(),
+                healthy: Some(state == "Running" && !self.edge_cases.unhealthy.contains(*id)),
+                ran_at: (*id == "kubelet").then(|| wall_clock(self.kubelet_changed_at)),
+                ..NodeService::default()
+            })
         };
         let services = self.services.iter().map(service).collect();
-        ProbeData::TalosServices(TalosServices { version: "v1.13.2".to_owned(), services })
+        ProbeData::NodeServices(NodeServices { version: "v1.13.2".to_owned(), services })
     }
 
     fn containers_data(&self) -> ProbeData {
@@ -433,7 +437,7 @@ impl SimNode {
                 running,
             });
         }
-        ProbeData::TalosContainers(containers)
+        ProbeData::NodeContainers(containers)
     }
 
     fn apiserver_data(&self, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {

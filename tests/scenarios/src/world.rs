@@ -10,6 +10,7 @@ use defib_engine::observation::{
     CredentialInfo, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget,
     ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth, TimeoutStage, UnknownCause, VipStatus,
 };
+use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::credentials::{self, CREDENTIALS, CredentialSet};
@@ -185,7 +186,10 @@ impl ScenarioWorld {
             ["unreadable"] => credential.problem = Some("cannot be read".to_owned()),
             ["readable"] => credential.problem = None,
             ["names", "the", "vip"] => credential.uses_vip = true,
-            ["has", roles @ ..] => credential.groups = roles.iter().map(|role| (*role).to_owned()).collect(),
+            ["has", roles @ ..] => {
+                credential.groups = roles.iter().map(|role| (*role).to_owned()).collect();
+                *credential = talos::translate_credential(credential.clone());
+            }
             _ => return Ok(false),
         }
         Ok(true)
@@ -222,7 +226,7 @@ impl ScenarioWorld {
                     .and_then(|node_state| node_state.services.get("etcd"))
                     .is_some_and(|state| state == "Running");
                 credentials::relayed_response(
-                    self.node_answer(node, ProbeKind::TalosServices),
+                    self.node_answer(node, ProbeKind::NodeServices),
                     self.node_answer(node, kind),
                     etcd_running,
                 )

@@ -10,7 +10,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_engine::observation::{CpuTimes, DiskStats, TalosMachine};
+use defib_engine::observation::{CpuTimes, DiskStats, MachineMetrics};
 use defib_system::awake_time::{TimeoutError, timeout};
 use tonic::Status;
 
@@ -66,7 +66,7 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn machine_metrics(&self, time_limit: Duration) -> Result<TalosMachine, ProbeError> {
+    pub async fn machine_metrics(&self, time_limit: Duration) -> Result<MachineMetrics, ProbeError> {
         let optional_limit = time_limit * 2 / 3;
         let query = |transport: TalosTransport| async move {
             let mut memory_client = machine_client(transport.clone());
@@ -96,7 +96,7 @@ impl TalosClient {
         let load = single_message(load.messages, |load| load.metadata.as_ref())?;
         let disks = disks.map(|disks| single_message(disks.messages, |disks| disks.metadata.as_ref()));
         self.hung_calls.record_boot_time(stat.boot_time);
-        Ok(TalosMachine {
+        Ok(MachineMetrics {
             memory_total_bytes: memory.memtotal.saturating_mul(1024),
             memory_available_bytes: memory.memavailable.saturating_mul(1024),
             boot_time_s: stat.boot_time,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeFailure, UnknownCause};
+use defib_engine::observation::{BootStage, ProbeFailure, UnknownCause};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -134,8 +134,8 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`ResourceReadError`].
-    pub async fn stage(&self, timeout: Duration) -> Result<String, ResourceReadError> {
-        self.read_resource::<MachineStatus>("machine", timeout).await.map(|status| stage_name(status.stage))
+    pub async fn stage(&self, timeout: Duration) -> Result<BootStage, ResourceReadError> {
+        self.read_resource::<MachineStatus>("machine", timeout).await.map(|status| to_boot_stage(status.stage))
     }
 
     /// Returns the machine's firmware UUID in lower case. Hypervisors identify their virtual machines by it.
@@ -179,21 +179,20 @@ fn decode_spec<R: CosiResource>(spec: Option<Vec<u8>>) -> Result<R, ResourceRead
     R::decode(&spec[..]).map_err(|error| ResourceReadError::Probe(malformed(error).into()))
 }
 
-/// Returns Talos's name for a stage. Newer Talos versions may have stages that defib does not know.
-fn stage_name(number: i32) -> String {
-    let name = match MachineStage::try_from(number) {
-        Ok(MachineStage::Unknown) => "unknown",
-        Ok(MachineStage::Booting) => "booting",
-        Ok(MachineStage::Installing) => "installing",
-        Ok(MachineStage::Maintenance) => "maintenance",
-        Ok(MachineStage::Running) => "running",
-        Ok(MachineStage::Rebooting) => "rebooting",
-        Ok(MachineStage::ShuttingDown) => "shutting down",
-        Ok(MachineStage::Resetting) => "resetting",
-        Ok(MachineStage::Upgrading) => "upgrading",
-        Err(_) => return format!("number {number}"),
-    };
-    name.to_owned()
+/// Translates a Talos stage. Newer Talos versions may have stages that defib does not know.
+fn to_boot_stage(number: i32) -> BootStage {
+    match MachineStage::try_from(number) {
+        Ok(MachineStage::Unknown) => BootStage::Other("unknown".to_owned()),
+        Ok(MachineStage::Booting) => BootStage::Booting,
+        Ok(MachineStage::Installing) => BootStage::Installing,
+        Ok(MachineStage::Maintenance) => BootStage::Maintenance,
+        Ok(MachineStage::Running) => BootStage::Running,
+        Ok(MachineStage::Rebooting) => BootStage::Rebooting,
+        Ok(MachineStage::ShuttingDown) => BootStage::ShuttingDown,
+        Ok(MachineStage::Resetting) => BootStage::Resetting,
+        Ok(MachineStage::Upgrading) => BootStage::Upgrading,
+        Err(_) => BootStage::Other(format!("number {number}")),
+    }
 }
 
 #[cfg(test)]
@@ -212,7 +211,7 @@ mod tests {
         let status: MachineStatus =
             decode_hex("0804122612240a096e6f6465526561647912176e6f6465202263703122206973206e6f74207265616479");
         let conditions = &status.status.as_ref().unwrap().unmet_conditions;
-        assert_eq!(stage_name(status.stage), "running");
+        assert_eq!(to_boot_stage(status.stage), BootStage::Running);
         assert_eq!((&conditions[0].name[..], &conditions[0].reason[..]), ("nodeReady", "node \"cp1\" is not ready"));
         let member: LocalMember = decode_hex("0a1030303030303030303532633064336339");
         assert_eq!(u64::from_str_radix(&member.member_id, 16), Ok(0x52c0_d3c9));
@@ -222,7 +221,7 @@ mod tests {
 
     #[test]
     fn unknown_stage_is_named_by_number() {
-        let names: Vec<String> = (0..=9).map(stage_name).collect();
+        let names: Vec<String> = (0..=9).map(|number| to_boot_stage(number).to_string()).collect();
         let known = ["unknown", "booting", "installing", "maintenance", "running", "rebooting", "shutting down"];
         assert_eq!(names[..7], known);
         assert_eq!(names[7..], ["resetting", "upgrading", "number 9"]);

@@ -54,26 +54,28 @@ fn services_and_version_are_read() {
             .concat();
     let reply: wire::ServiceListResponse = decode(&len_field(1, &list));
     let list = single_message(reply.messages, |list| list.metadata.as_ref()).unwrap();
-    let services: Vec<TalosService> = list.services.into_iter().map(parse_service).collect();
+    let services: Vec<NodeService> = list.services.into_iter().map(parse_service).collect();
     assert_eq!(
         services,
         [
-            TalosService {
+            talos::translate_service(NodeService {
                 was_healthy: false,
                 id: "kubelet".to_owned(),
-                state: "Running".to_owned(),
+                state_name: "Running".to_owned(),
                 healthy: Some(true),
                 ran_at: Some(UnixMs(9_000)),
                 last_event: "Started".to_owned(),
-            },
-            TalosService {
+                ..NodeService::default()
+            }),
+            talos::translate_service(NodeService {
                 was_healthy: false,
                 id: "etcd".to_owned(),
-                state: "Preparing".to_owned(),
+                state_name: "Preparing".to_owned(),
                 healthy: None,
                 ran_at: None,
-                last_event: String::new()
-            },
+                last_event: String::new(),
+                ..NodeService::default()
+            }),
         ]
     );
     let version: wire::VersionResponse =

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use defib_config::NodePorts;
 use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
+use defib_engine::platform::talos;
 use defib_system::awake_time::AwakeInstant;
 use defib_transport::certificate::to_unix_ms;
 use defib_transport::credential_cache::{CredentialCache, CredentialStatus};
@@ -53,7 +54,7 @@ fn describe_credential(name: &str, inspection: CredentialStatus, vip: Option<IpA
         .unzip();
     let address = |endpoint: &String| TalosEndpoint::parse(endpoint)?.address();
     let lists_vip = inspection.metadata.endpoints.iter().any(|endpoint| vip.is_some() && address(endpoint) == vip);
-    CredentialInfo {
+    talos::translate_credential(CredentialInfo {
         purpose: name.to_owned(),
         not_after: inspection.metadata.not_after.and_then(to_unix_ms),
         problem: inspection.problem,
@@ -64,7 +65,8 @@ fn describe_credential(name: &str, inspection: CredentialStatus, vip: Option<IpA
         ca_file,
         ca_not_after: inspection.metadata.ca_not_after.and_then(to_unix_ms),
         lifetime: inspection.metadata.lifetime,
-    }
+        node_access: None,
+    })
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub fn map_host_names(config: &Config, observations: &[Observation]) -> Vec<Obse
 fn apply_node_name(known: &mut [KnownMachine], observation: &mut Observation) -> Option<usize> {
     let Observation {
         target: ProbeTarget::Node(cluster, node),
-        outcome: ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity)),
+        outcome: ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity)),
         ..
     } = observation
     else {
@@ -101,8 +101,8 @@ mod tests {
         let observe = |host_name: &str| {
             let identity = MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
             let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
-            let kind = ProbeKind::TalosIdentity;
-            let outcome = ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity));
+            let kind = ProbeKind::MachineIdentity;
+            let outcome = ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity));
             [Observation {
                 target,
                 path: ProbePath::Talos,

@@ -60,7 +60,7 @@ impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
 /// The UUID of the node's own machine. Another machine that answers at its address does not count.
 fn machine_uuid(outcome: &ProbeOutcome, node: &str) -> Option<String> {
     match outcome {
-        ProbeOutcome::Healthy(ProbeData::TalosIdentity(identity))
+        ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity))
             if identity.matches_node(node) && identity.has_matching_certificate() =>
         {
             identity.uuid.clone()
@@ -150,17 +150,17 @@ mod tests {
     fn talos_identity(host_name: &str) -> ProbeData {
         let host_name = host_name.to_owned();
         let uuid = Some(UUID.to_owned());
-        ProbeData::TalosIdentity(MachineIdentity { host_name, uuid, ..MachineIdentity::default() })
+        ProbeData::MachineIdentity(MachineIdentity { host_name, uuid, ..MachineIdentity::default() })
     }
 
     #[test]
     fn pause_follows_uuid_across_new_name_and_address() {
         let vm =
             ProbeData::HypervisorVm(Box::new(VirtualMachine { uuid: Some(UUID.to_owned()), ..Default::default() }));
-        for (kind, facts) in [(ProbeKind::TalosIdentity, talos_identity("n")), (ProbeKind::HypervisorVm, vm)] {
+        for (kind, facts) in [(ProbeKind::MachineIdentity, talos_identity("n")), (ProbeKind::HypervisorVm, vm)] {
             let dir = tempfile::tempdir().unwrap();
             let mut first = TestDaemon::start(dir.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
-            first.observe(("a", "x"), ProbeKind::TalosIdentity, talos_identity("x"));
+            first.observe(("a", "x"), ProbeKind::MachineIdentity, talos_identity("x"));
             let for_ = std::time::Duration::from_secs(3_600);
             let request = OperatorAction::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), for_ };
             first.driver.run_turn(
@@ -173,7 +173,7 @@ mod tests {
             let nodes = "[{ name: n, address: 192.0.2.3 }, { name: m, address: 192.0.2.4 }]";
             let renamed_cluster = format!("  - {{ name: b, nodes: {nodes} }}");
             let mut later = TestDaemon::start(dir.path(), &renamed_cluster);
-            later.observe(("b", "m"), ProbeKind::TalosIdentity, talos_identity("n"));
+            later.observe(("b", "m"), ProbeKind::MachineIdentity, talos_identity("n"));
             assert!(!later.is_paused("b"), "it answered at the address of another node");
             later.observe(("b", "n"), kind, facts);
             assert!(later.is_paused("b") && !later.is_paused("z"));

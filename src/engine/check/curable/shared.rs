@@ -21,10 +21,9 @@ pub(crate) const CORRELATION_WINDOW: Duration = Duration::from_secs(60);
 const APISERVER_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn check_fault_is_local(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
-    let interrupts = |step: &Action| {
-        step.takes_etcd_down() || matches!(step, Action::RestartService { .. } | Action::RestartContainer { .. })
-    };
-    if ctx.operator.is_some() || !ctx.playbook.steps.iter().any(interrupts) {
+    let is_restart = |step: &Action| matches!(step, Action::RestartService { .. } | Action::RestartContainer { .. });
+    let interrupts = ctx.disruption().etcd || ctx.playbook.steps.iter().any(is_restart);
+    if ctx.operator.is_some() || !interrupts {
         return Ok(());
     }
     let requires_back_off =

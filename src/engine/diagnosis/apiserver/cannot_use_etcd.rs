@@ -2,7 +2,7 @@
 //!
 //! If most API servers are affected, that is `no-apiserver-ready`.
 
-use crate::diagnosis::without_talos::APISERVER_LOG;
+use crate::diagnosis::kubeadm_steps::APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check its client certificate for etcd, its `--etcd-servers`, and the firewall on etcd's client port.",
         "See its log. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on etcd's client port.",
         APISERVER_LOG,
     ],

@@ -1,6 +1,6 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
-use crate::diagnosis::without_talos::{RENEW_ALL_CERTS, RESTART_CONTROL_PLANE};
+use crate::diagnosis::kubeadm_steps::{RENEW_ALL_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If only the servers' certificates have expired, reboot one node at a time: `talosctl -n {any} reboot`. Talos issues new ones.",
         "If the Kubernetes CA has expired, replace it by hand in the machine configuration (`cluster.ca`, or from Talos 1.14 on the document `KubeAPIServerCAConfig`). `talosctl rotate-ca` works only before it expires.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "See which have expired, on a control-plane node: `kubeadm certs check-expiration`.",
         RENEW_ALL_CERTS,
         RESTART_CONTROL_PLANE,

@@ -5,8 +5,8 @@
 //! certificate counts too. The Talos API certificate, which Talos renews by itself, is covered by
 //! `talos-certificate-expiring`.
 
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::observer::credential_expiring::describe_expiry;
-use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Talos issues a new one when the node restarts: `talosctl -n {address} reboot`, one node at a time.",
         "If the CA has expired, too, replace the CA first.",
     ],
-    non_talos_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
+    kubeadm_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
     component: Component::ApiCerts,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

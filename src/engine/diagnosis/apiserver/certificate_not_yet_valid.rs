@@ -3,7 +3,7 @@
 //! The clock may be correct again by now (k0sproject/k0s 3732). It looks the same if defib's own clock is behind, so
 //! another certificate must be valid by that clock.
 
-use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TlsFault};
@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the node's clock: `talosctl -n {address} time`.",
         "If it is right, let Talos issue a new certificate: `talosctl -n {address} reboot`.",
     ],
-    non_talos_steps: &["Correct the clock of {node}, and its hardware clock.", RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
+    kubeadm_steps: &["Correct the clock of {node}, and its hardware clock.", RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
     component: Component::ApiCerts,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Api),

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::without_talos::{END_BACK_OFF, KUBELET_LOG};
+use crate::diagnosis::kubeadm_steps::{END_BACK_OFF, KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER, LeaderLeases, PodContainer, ProbeKind};
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "kube-controller-manager has run, or renewed its lease, on no node for a minute. Deployments do not roll out, failed pods are not replaced, and Services are not updated. Running pods continue",
     title: "no controller manager runs",
     next_steps: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.",
         KUBELET_LOG,
         END_BACK_OFF,
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     class: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoControllers, "no controller manager runs"), RuleTag::Intermittent],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::TalosContainers, ProbeKind::EtcdLeaders],
+    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
     timing: TIMING,
     thresholds: &[],
     assess: |view, _: &FindingSubject, was_open| assess_component_down(view, CONTROLLER_MANAGER, was_open),

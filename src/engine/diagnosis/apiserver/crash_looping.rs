@@ -8,7 +8,7 @@
 //! down.
 
 use super::down::{describe_exit_cause, reports_own_cause};
-use crate::diagnosis::without_talos::APISERVER_LOG;
+use crate::diagnosis::kubeadm_steps::APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
@@ -27,13 +27,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If `poststarthook/rbac/bootstrap-roles` fails at every start, look for an admission webhook on roles that has no pod.",
         "Fix the cause. Then skip the back-off: `talosctl -n {address} service kubelet restart`.",
     ],
-    non_talos_steps: &[APISERVER_LOG, "Fix the cause. Then skip the back-off: `systemctl restart kubelet`."],
+    kubeadm_steps: &[APISERVER_LOG, "Fix the cause. Then skip the back-off: `systemctl restart kubelet`."],
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
     class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::TalosContainers, ProbeKind::TalosKubeletLog],
+    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     timing: DebounceTiming::from_millis(0, 3_000),
     thresholds: &[&STARTS, &WITHIN],
     assess,
@@ -90,7 +90,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             HumanDuration(within),
             describe_exit_cause(view, node)
         )),
-        (None, _) => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosContainers)),
+        (None, _) => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::NodeContainers)),
         _ => RuleVerdict::Clear,
     };
     verdict.with_self_explained(reports_own_cause(view, node))

@@ -1,7 +1,7 @@
 //! An API server whose process is proven absent.
 
+use crate::diagnosis::kubeadm_steps::{APISERVER_LOG, END_BACK_OFF};
 use crate::diagnosis::machine::host_starved::cpu_starvation;
-use crate::diagnosis::without_talos::{APISERVER_LOG, END_BACK_OFF};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ExitCause, NodeName, PodStartProblem, ProbeFailure, ProbeKind};
@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "See why it stopped. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         APISERVER_LOG,
         "If the log names no cause, check the services and the disk: `systemctl is-active kubelet containerd`, `df -h`. Then read `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
         END_BACK_OFF,
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::TalosContainers],
+    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers],
     // A crash-looping API server runs briefly. It counts as down until it has run for 3 s.
     timing: DebounceTiming::from_millis(300, 3_000),
     thresholds: &[],

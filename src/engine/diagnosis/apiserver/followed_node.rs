@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Bring that node back.",
         "If you cannot, see why the others fail. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Bring that node back.",
         "If you cannot, put a working address first in `--etcd-servers`, in `/etc/kubernetes/manifests/kube-apiserver.yaml` on the other nodes.",
     ],

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::without_talos::APISERVER_LOG;
+use crate::diagnosis::kubeadm_steps::APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See its log: `talosctl -n {address} logs -k kube-system/kube-apiserver-{node}:kube-apiserver`.",
         "Restart its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         APISERVER_LOG,
         "Restart its container: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.",
     ],

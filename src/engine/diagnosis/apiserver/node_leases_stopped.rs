@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See why on one of these nodes: `talosctl -n {any} logs kubelet`.",
         "Look for expired kubelet certificates, a wrong API address, or a webhook that refuses writes.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "See why on one of these nodes: `journalctl -u kubelet -n 100 --no-pager`.",
         "See whether its certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.",
         "Look for a wrong API address, or a webhook that refuses writes, too.",

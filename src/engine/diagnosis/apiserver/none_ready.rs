@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the API servers' client certificate for etcd, and the firewall on etcd's client port.",
         "See which of their checks fail: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::EtcdAccess,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Outage,

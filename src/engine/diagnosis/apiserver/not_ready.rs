@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server answers `/readyz`, and reports that it is not ready",
     title: "the API server of {node} is not ready",
     next_steps: &["See which of its checks fail: `kubectl -s https://{address}:{port} get --raw '/readyz?verbose'`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Degraded(NodeLoss::Api),

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Restart the API servers one after the other. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
         "Then restart the controller manager, the scheduler and your own controllers.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Restart the API servers one after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^kube-apiserver$')`.",
         "Then restart the controller manager, the scheduler and your own controllers.",
     ],

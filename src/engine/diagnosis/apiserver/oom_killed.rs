@@ -30,13 +30,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RAISE_REQUEST_STEP,
         "If the API server reached its own memory limit, raise that: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ApiMemory,
     failure_mode: FailureMode::Exited,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosDmesg],
+    probe_kinds: &[ProbeKind::KernelLog],
     timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&WITHIN],
     assess: |view, subject, _| assess_oom_kills(view, subject, APISERVER, view.threshold_duration(&WITHIN)),
@@ -67,7 +67,7 @@ pub(crate) fn assess_oom_kills(
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let Some(kills) = memory::relevant_oom_kills(view, node) else {
-        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosDmesg));
+        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog));
     };
     let recent: Vec<_> = kills.iter().filter(|(kill, ago)| kill.process == process && *ago < within).collect();
     let Some((last, ago)) = recent.last() else { return RuleVerdict::Clear };

@@ -1,6 +1,6 @@
 //! One API server whose certificate has expired, while others still serve.
 
-use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -12,7 +12,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the certificate of this API server has expired. Clients refuse to connect to it",
     title: "the certificate of the API server on {node} has expired",
     next_steps: &["Talos issues a new one when the node restarts: `talosctl -n {address} reboot`."],
-    non_talos_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
+    kubeadm_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
     component: Component::ApiCerts,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Degraded(NodeLoss::Api),

@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "It is, if `apiserver_flowcontrol_rejected_requests_total` or `apiserver_flowcontrol_current_inqueue_requests` rises.",
         "If a proxy answers instead, check the proxy.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Degraded(NodeLoss::Api),

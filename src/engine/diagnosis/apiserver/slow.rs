@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If most API servers are slow and etcd is not, they are overloaded. Restart none: slow down or stop their busiest clients first.",
         "Look for a slow disk or a busy host: `defib check`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Slow,
     class: Severity::Risk,

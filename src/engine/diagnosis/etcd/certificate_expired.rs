@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If only the members' certificates have expired, reboot one node at a time: `talosctl -n {any} reboot`.",
         "Do not restore a snapshot: the data is not lost.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "If etcd's CA has expired, restart nothing: replace the CA first (`/etc/kubernetes/pki/etcd/ca.crt`).",
         "If not, run `kubeadm certs renew all` on every control-plane node, then restart etcd on all of them: `crictl stop $(crictl ps -q --name '^etcd$')`.",
         "Do not restore a snapshot: the data is not lost.",

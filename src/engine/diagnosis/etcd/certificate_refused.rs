@@ -3,7 +3,7 @@
 //!
 //! The node's certificates were reissued by another CA or were not renewed.
 
-use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, TlsFault};
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Compare `cluster.etcd.ca` in the configuration of {node} with that of the other nodes, and correct it.",
         "Talos issues new certificates when the node restarts: `talosctl -n {address} reboot`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "If its CA is unknown, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a node that works.",
         RENEW_NODE_CERTS,
         RESTART_CONTROL_PLANE,

@@ -3,7 +3,7 @@
 //! defib reads the alarm from the members' own `Status`. It never acts on it by itself, because an operator must say
 //! which data is right.
 
-use crate::diagnosis::without_talos::REPLACE_MEMBER;
+use crate::diagnosis::kubeadm_steps::REPLACE_MEMBER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.",
         "Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. It needs a talosconfig with the role os:admin.",
     ],
-    non_talos_steps: &["Save the data of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_MEMBER],
+    kubeadm_steps: &["Save the data of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_MEMBER],
     component: Component::EtcdData,
     failure_mode: FailureMode::Invalid,
     class: Severity::Outage,

@@ -3,7 +3,7 @@
 //! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
 //! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
 
-use crate::diagnosis::without_talos::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the machine of one is gone, remove it: `talosctl -n {any} etcd remove-member ID`.",
         "Otherwise add a control-plane node.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         ETCDCTL,
         "See the members: `etcdctl member list`. If the machine of one is gone and all others answer, remove it: `etcdctl member remove ID`.",
         "Otherwise add a control-plane node.",

@@ -4,7 +4,7 @@
 //! [`SIZE_MIN`] MiB. Defragment one member at a time, the leader last, and never while another member is unhealthy:
 //! defragmentation blocks its member.
 
-use crate::diagnosis::without_talos::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "less than half of a member's database file of over 100 MiB is in use (clears from 60 %)",
     title: "more than half of etcd's database file on {node} is empty",
     next_steps: &["Defragment it at a quiet time, one node after the other: `talosctl -n {address} etcd defrag`."],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         ETCDCTL,
         "At a quiet time, on one node after the other, the leader last: `etcdctl defrag --command-timeout 120s`.",
     ],

@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Save the data now: `defib snapshot`. Do not reboot, reset or delete the node that has it.",
         "If a controller removes the members, pause it. Then add control-plane nodes until there are three.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOnly,
     class: Severity::Risk,

@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "at least 4 leader elections within 15 minutes (clears below 2). Each one stops all writes for a second or more",
     title: "etcd changes its leader again and again",
     next_steps: &["Look for slow disks and busy hosts: `defib check`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Slow,
     class: Severity::Risk,

@@ -4,10 +4,10 @@
 //! A learner serves no client, so the API server beside it cannot work.
 
 use super::voter_state::proven_absent;
-use crate::diagnosis::without_talos::{ETCD_LOG, ETCDCTL};
+use crate::diagnosis::kubeadm_steps::{ETCD_LOG, ETCDCTL};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, TalosServices};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, NodeServices, ProbeKind, ServiceState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If it does not catch up, remove it. Find the ID: `talosctl -n {other} etcd members`. Then: `talosctl -n {other} etcd remove-member ID`.",
         "Then let the node join again: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false` erases its data. If etcd has a partition of its own (Talos 1.14 and newer), write `ETCD,EPHEMERAL`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         ETCDCTL,
         "Let it vote. Find the ID: `etcdctl member list`. Then: `etcdctl member promote ID`.",
         ETCD_LOG,
@@ -61,11 +61,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
 /// Whether Talos is preparing this node's etcd while all other nodes are voters. A listed learner is then left over
 /// from this node's earlier attempt, and etcd rejects a second member at its address.
 fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let etcd = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
+    let etcd = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
     let lists_learner =
         |peer| view.get::<EtcdMembers>(peer).is_ok_and(|list| list.members.iter().any(|member| member.learner));
-    etcd.is_some_and(|etcd| etcd.state == "Preparing")
+    etcd.is_some_and(|etcd| etcd.state == ServiceState::Preparing)
         && peers().all(|peer| view.get::<EtcdStatus>(peer).is_ok_and(|status| !status.learner))
         && peers().any(lists_learner)
 }

@@ -8,7 +8,7 @@
 //! restart opens a port.
 
 use super::voter_state::{EtcdVoterState, voter_state};
-use crate::diagnosis::without_talos::ETCD_LOG;
+use crate::diagnosis::kubeadm_steps::ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check port 2380 between {node} and the other members, and the peer certificates: `talosctl -n {address} logs etcd`.",
         OVERLOAD_HINT,
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Check port 2380 between {node} and the other members, in both directions: `nc -zvw3 {other} 2380`.",
         ETCD_LOG,
         OVERLOAD_HINT,
@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // An election takes up to two election timeouts of 1 s, and a read that began in it another 2.5 s.
     timing: DebounceTiming::from_millis(5_000, 1_000),
     thresholds: &[],

@@ -3,10 +3,10 @@
 //! either.
 
 use super::voter_state::{inferred_absent, port_refused_reason};
-use crate::diagnosis::without_talos::{END_BACK_OFF, ETCD_LOG, KUBELET_LOG};
+use crate::diagnosis::kubeadm_steps::{END_BACK_OFF, ETCD_LOG, KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeFailure, ProbeKind, TalosServices};
+use crate::observation::{NodeServices, ProbeFailure, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If it does not start again within a minute, see why: `talosctl -n {address} logs etcd`.",
         "If the log names no cause, and the other members work, reboot the node: `talosctl -n {address} reboot`.",
     ],
-    non_talos_steps: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
+    kubeadm_steps: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Exited,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::TalosServices, ProbeKind::Apiserver],
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices, ProbeKind::Apiserver],
     timing: DebounceTiming::from_millis(300, 1_000),
     thresholds: &[],
     assess,
@@ -37,12 +37,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     if lookup.facts().is_some() {
         return RuleVerdict::Clear;
     }
-    let service = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
+    let service = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     if let Some(etcd) = service
         && !etcd.is_running()
     {
         let message = if etcd.last_event.is_empty() { String::new() } else { format!(" ({})", etcd.last_event) };
-        return RuleVerdict::raised(format!("Talos reports etcd as {}{message}", etcd.state))
+        return RuleVerdict::raised(format!("Talos reports etcd as {}{message}", etcd.state_name))
             .with_self_explained(!etcd.has_failed());
     }
     if let Some(reason) = inferred_absent(view, node) {

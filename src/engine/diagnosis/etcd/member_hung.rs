@@ -5,10 +5,10 @@
 //! service list then decides, if it was read since.
 
 use super::voter_state::{is_waiting, proven_absent};
-use crate::diagnosis::without_talos::ETCD_LOG;
+use crate::diagnosis::kubeadm_steps::ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeKind, TalosServices};
+use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Look for disk errors: `talosctl -n {address} dmesg`. If there are none, reboot the node: `talosctl -n {address} reboot`. Its data stays.",
         "If etcd hangs again, check its disk.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Restart it on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",
         "If it hangs again, check its disk: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
         ETCD_LOG,
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[RuleTag::Intermittent],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // By then defib has probed twice, because the first timeout starts a burst.
     timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
@@ -57,9 +57,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
 /// Evaluates a member that did not respond to Talos. It is hung if Talos reported it as running afterwards.
 fn assess_via_talos(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
     let listed_at =
-        view.store.latest(&view.node_target(node), ProbeKind::TalosServices).map(|observation| observation.sent_at);
+        view.store.latest(&view.node_target(node), ProbeKind::NodeServices).map(|observation| observation.sent_at);
     let listed_since = listed_at >= view.store.member_liveness.get(node).unresponsive_since;
-    match view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd")) {
+    match view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
         Some(etcd) if !etcd.is_running() => RuleVerdict::Clear,
         Some(_) if listed_since => {
             RuleVerdict::raised("Talos reports etcd as running, but gets no answer from it".to_owned())

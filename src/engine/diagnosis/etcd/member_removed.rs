@@ -3,10 +3,10 @@
 //! A cluster management tool may remove a member during an upgrade (siderolabs/omni 750). Resetting one member to a
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
-use crate::diagnosis::without_talos::REPLACE_MEMBER;
+use crate::diagnosis::kubeadm_steps::REPLACE_MEMBER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdMember, EtcdMembers, ProbeFailure, ProbeKind, TalosServices};
+use crate::observation::{EtcdMember, EtcdMembers, NodeServices, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "If a tool manages this cluster, see why it removed the member. Then erase the old data and join again: `defib recover --playbook replace-removed-member --node {node}`. It needs a talosconfig with the role os:admin.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Its data is out of date, and the other members do not need it. See who removed it.",
         REPLACE_MEMBER,
     ],
@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
-    let etcd = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
+    let etcd = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     // Talos itself removes a member before a reset, and prepares one that is joining.
     let intentional = etcd.is_some_and(|etcd| !etcd.is_running() && !etcd.has_failed());
     if intentional || !lookup.failure().is_some_and(ProbeFailure::proves_machine_up) {

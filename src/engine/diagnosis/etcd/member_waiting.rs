@@ -5,7 +5,7 @@
 //! (rancher/rke2 10424).
 
 use super::voter_state::{is_waiting, proven_absent};
-use crate::diagnosis::without_talos::ETCD_LOG;
+use crate::diagnosis::kubeadm_steps::ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Wait, and do not restart {node}: etcd would begin anew. A large database can take 15 minutes.",
         "See how far it is: `talosctl -n {address} logs etcd --tail 50`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Wait, and do not restart {node}: etcd would begin anew. A large database can take 15 minutes.",
         ETCD_LOG,
     ],
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::diagnosis::without_talos::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Run `talosctl -n {addresses} etcd status`. The side with quorum and the highest raft term and index is current.",
         "Change nothing before you know which side that is.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         ETCDCTL,
         "On each node: `etcdctl endpoint status -w table`. The side with a leader and more than half of the members is current.",
         "Change nothing before you know which side that is.",

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Talos 1.14 and newer: set `etcd-metrics: https://:2383` in defib.yaml.",
         "Up to 1.13: set `cluster.etcd.extraArgs.listen-metrics-urls: http://0.0.0.0:2381` in Talos, and `etcd-metrics: http://:2381` in defib.yaml.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "In `/etc/kubernetes/manifests/etcd.yaml` on {node}: `--listen-metrics-urls=http://127.0.0.1:2381,http://{address}:2381`. Let only defib's host reach that port.",
         "In defib.yaml: `etcd-metrics: http://:2381`. defib puts each node's address before the port.",
     ],

@@ -4,7 +4,7 @@
 //! (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
 
 use super::slow_disk::FSYNC_FROM;
-use crate::diagnosis::without_talos::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If IN USE is much smaller, defragment: `talosctl -n {address} etcd defrag`.",
         "If both are close, delete objects, or raise `quota-backend-bytes` (`cluster.etcd.extraArgs` in Talos).",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         ETCDCTL,
         "Defragment it: `etcdctl defrag --command-timeout 120s`.",
         "If that does not help, delete objects, or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.",

@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See which members answer: `defib check`.",
         "Check that the members reach each other on port 2380: `talosctl -n {any} logs etcd`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "See which members answer: `defib check`.",
         "Check that the members reach each other on port 2380: `nc -zvw3 {other} 2380`.",
     ],

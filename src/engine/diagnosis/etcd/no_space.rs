@@ -4,7 +4,7 @@
 //! out: take a snapshot, compact, defragment each member, and disarm the alarm (etcd's maintenance guide). The playbook
 //! `reclaim-space` does that.
 
-use crate::diagnosis::without_talos::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Make room. This saves a snapshot, drops old revisions and keeps every object. In any mode, it asks first: `defib recover --playbook reclaim-space`.",
         "Then count the objects of each type: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for Events, Helm secrets and custom resources.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         ETCDCTL,
         "Drop old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '\"revision\":[0-9]*' | cut -d: -f2)`.",
         "On each control-plane node: `etcdctl defrag --command-timeout 120s`. Then once: `etcdctl alarm disarm`.",

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Give each machine its old address again, also as a second address. etcd then recovers by itself. Do not restore a snapshot: nothing is lost.",
         "Then move one node at a time.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Invalid,
     class: Severity::Risk,

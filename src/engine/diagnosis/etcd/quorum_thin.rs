@@ -10,7 +10,7 @@
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, NodeName, ProbeKind, TalosServices};
+use crate::observation::{EtcdStatus, NodeName, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "Repair the missing member before you restart any node. `defib explain` shows what is wrong with it.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOnly,
     class: Severity::Risk,
@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let serves = |node: &NodeName| view.is_etcd_serving(node) || has_leader(node) && !cut_off(node);
     // If Talos itself does not answer, that says nothing about etcd.
     let talos_unresponsive = |node: &NodeName| {
-        view.lookup_node(node, ProbeKind::EtcdStatus).is_via_talos() && view.get::<TalosServices>(node).is_err()
+        view.lookup_node(node, ProbeKind::EtcdStatus).is_via_talos() && view.get::<NodeServices>(node).is_err()
     };
     let is_missing = |node: &NodeName| match voter_state(view, node) {
         EtcdVoterState::Unresponsive => !talos_unresponsive(node),

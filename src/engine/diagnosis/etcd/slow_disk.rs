@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find what else uses that disk, on a hypervisor with `iostat -x 5`. Or move etcd to a faster disk.",
         "etcd needs a p99 WAL fsync below 10 ms.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Wal,
     failure_mode: FailureMode::Slow,
     class: Severity::Risk,

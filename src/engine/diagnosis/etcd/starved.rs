@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd leader sent at least 5 heartbeats late in one minute, and no message to the other members failed. The network is fine, so CPU or disk is too slow",
     title: "etcd on {node} gets too little CPU or disk time",
     next_steps: &["Find what uses the CPU or the disk of {node} and of its host, and limit it."],
-    non_talos_steps: &["Find what uses the CPU or the disk of {node} and of its host: `top`, `iostat -x 1 5`."],
+    kubeadm_steps: &["Find what uses the CPU or the disk of {node} and of its host: `top`, `iostat -x 1 5`."],
     component: Component::Wal,
     failure_mode: FailureMode::Slow,
     class: Severity::Risk,

@@ -3,7 +3,7 @@
 //! A cluster of one member stops at that moment, for example if the new node names a wrong address (kubernetes/kubeadm
 //! 2275). A member gets its name when it first starts. So one without a name has no data.
 
-use crate::diagnosis::without_talos::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::ETCDCTL;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If not, remove the voter while etcd has quorum: `talosctl -n {any} etcd remove-member ID`.",
         "Without quorum, restore etcd from the member that works. Nothing is lost: the new voter has no data.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         ETCDCTL,
         "Start etcd at that address. Or remove the voter while etcd has quorum: `etcdctl member remove ID`.",
         "If etcd had only one member before, start that one once with `--force-new-cluster`. Nothing is lost: the new voter has no data.",

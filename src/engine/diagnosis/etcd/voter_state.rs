@@ -8,8 +8,7 @@
 
 use crate::diagnosis::apiserver::is_vip_ready;
 use crate::observation::{
-    EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, ProbeFailure, ProbeKind, TalosServices, TimeoutStage,
-    VirtualMachine,
+    EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, NodeServices, ProbeFailure, ProbeKind, TimeoutStage, VirtualMachine,
 };
 use crate::reason::{UnknownReason, reason};
 use crate::state::apiserver_failures::ApiserverFailure;
@@ -93,7 +92,7 @@ pub(crate) fn is_waiting(view: &ClusterView<'_>, node: &NodeName) -> bool {
     if !lookup.failure().is_some_and(ProbeFailure::is_unresponsive) || proven_absent(view, node).is_some() {
         return false;
     }
-    let etcd = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
+    let etcd = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     let answered = view.store.member_liveness.get(node).has_responded || etcd.is_some_and(|etcd| etcd.was_healthy);
     // The metrics port responds from the start. A hung member stops responding there too.
     let scraped_at =
@@ -106,7 +105,7 @@ pub(crate) fn is_waiting(view: &ClusterView<'_>, node: &NodeName) -> bool {
 
 /// Like [`is_waiting`], but only on a machine that is not frozen.
 pub(crate) fn is_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let talos = view.lookup_node(node, ProbeKind::TalosServices);
+    let talos = view.lookup_node(node, ProbeKind::NodeServices);
     let api = view.lookup_node(node, ProbeKind::Apiserver);
     is_waiting(view, node)
         && (talos.is_alive() || api.is_alive() || refuses_connection(view, node, ProbeKind::Apiserver))
@@ -114,11 +113,11 @@ pub(crate) fn is_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
 
 /// Returns evidence from Talos or the hypervisor that no etcd process runs on this node.
 pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    let service = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
+    let service = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     if let Some(etcd) = service
         && !etcd.is_running()
     {
-        return Some(format!("Talos reports etcd as {}", etcd.state));
+        return Some(format!("Talos reports etcd as {}", etcd.state_name));
     }
     match view.get::<VirtualMachine>(node) {
         Ok(vm) if vm.state.is_off() => Some(format!("{} reports the VM as {}", vm.host, vm.state)),
@@ -129,7 +128,7 @@ pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<S
 /// Like [`proven_absent`] for when Talos reports nothing. Needs two weak signals: the port refuses connections, and a
 /// second signal that a firewall on this port would not cause.
 pub(crate) fn inferred_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    if !refuses_connection(view, node, ProbeKind::EtcdStatus) || view.get::<TalosServices>(node).is_ok() {
+    if !refuses_connection(view, node, ProbeKind::EtcdStatus) || view.get::<NodeServices>(node).is_ok() {
         return None;
     }
     match absence_seen_by_others(view, node) {
@@ -184,10 +183,10 @@ fn refuses_connection(view: &ClusterView<'_>, node: &NodeName, kind: ProbeKind) 
 
 /// Explains why a refused connection leaves the member's state unknown.
 pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownReason {
-    match view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd")) {
+    match view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
         Some(_) => reason!("etcd's port refuses defib, but Talos reports etcd as running").into(),
         None => {
-            let reason = view.unknown_reason(node, ProbeKind::TalosServices);
+            let reason = view.unknown_reason(node, ProbeKind::NodeServices);
             reason!("etcd's port refuses defib, and Talos does not report whether etcd runs ({why})", why = reason)
                 .into()
         }
@@ -196,12 +195,12 @@ pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> Un
 
 /// Whether both the Talos and API server ports refuse connections, which a firewall on etcd's port would not cause.
 pub(crate) fn refuses_all_ports(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    [ProbeKind::TalosServices, ProbeKind::Apiserver].into_iter().all(|kind| refuses_connection(view, node, kind))
+    [ProbeKind::NodeServices, ProbeKind::Apiserver].into_iter().all(|kind| refuses_connection(view, node, kind))
 }
 
 fn machine_responds(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let responds = |kind| view.lookup_node(node, kind).has_responded();
-    [ProbeKind::TalosServices, ProbeKind::Apiserver].into_iter().any(responds)
+    [ProbeKind::NodeServices, ProbeKind::Apiserver].into_iter().any(responds)
 }
 
 /// A tally of the voters when none is serving.

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Limit the busiest other VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
         "When {own-host} is calm, move that VM away. Run this there: `qm migrate {neighbour} {host} --online --with-local-disks`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,

@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Move a VM to another host. On {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
         "Or choose a VM that needs less memory than it has. On {own-host}: `qm set VMID --memory MIB`, and start it again.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Proxmox cluster beneath the node has no quorum. Its VMs run on, but none can be started or changed",
     title: "the Proxmox cluster beneath {node} has no quorum",
     next_steps: &["See which hosts are missing, on any host: `pvecm status`. Start them, or repair their network."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::HostCluster,
     failure_mode: FailureMode::Invalid,
     class: Severity::Risk,

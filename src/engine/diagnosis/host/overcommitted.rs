@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "When {own-host} is calm, move a VM away. Run this there: `qm migrate {guest} {host} --online --with-local-disks`. Or give VMs fewer CPUs or less memory.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If you have none, let a `heartbeat` report when defib is gone: add it under `notify` in defib.yaml.",
         "Give defib more CPU time than other guests get. Run this on {defib-host}: `{prioritise-defib}`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Host,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

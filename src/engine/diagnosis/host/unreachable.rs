@@ -14,7 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the hypervisor under the node does not answer. It is off or cut off, and its virtual machines probably are, too",
     title: "the hypervisor host of {node} does not answer",
     next_steps: &["Check the power and network of {own-host}, at its console or its remote management (BMC)."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Host,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Risk,

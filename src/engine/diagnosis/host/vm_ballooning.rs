@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Restart one node, on {own-host}: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
         "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Balloon,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the VM is locked by a backup or migration, or another task of the hypervisor works on it or on its whole host. The node may pause meanwhile, and defib does not touch it",
     title: "the virtual machine of {node} is locked by a backup, a migration or another task",
     next_steps: &["Wait until the task ends. If none runs any more, remove the lock on {own-host}: `qm unlock {vm}`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::HostTask,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "Read the last lines on its console. Then restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Api),

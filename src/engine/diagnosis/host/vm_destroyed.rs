@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See who did it, in the hypervisor's task log. If it was a controller, stop that first: it may destroy more.",
         "Do not try to start the VM. Remove the member of {node} from etcd, and add a new control-plane node.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Api),

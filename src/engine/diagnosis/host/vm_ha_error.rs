@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See why, on any host: `ha-manager status`, and the last tasks of the VM.",
         "While etcd works on all other nodes, let HA begin again. This stops the VM if it runs: `ha-manager set vm:{vm} --state disabled`, then `ha-manager set vm:{vm} --state started`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::HostCluster,
     failure_mode: FailureMode::Invalid,
     class: Severity::Risk,

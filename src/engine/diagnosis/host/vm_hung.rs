@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the storage first, on {own-host}: `pvesm status` and `dmesg -T | tail`.",
         "When the storage works again and the VM does not, restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Risk,

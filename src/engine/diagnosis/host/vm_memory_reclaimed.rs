@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Give it back, and keep it, on {own-host}: `qm set {vm} --delete balloon`. The VM gets all its memory at once.",
         "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Balloon,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,

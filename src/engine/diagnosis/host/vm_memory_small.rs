@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Restart one node, on {own-host}: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
         "If Terraform or Pulumi manages the VM, change its memory there, too.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

@@ -8,7 +8,7 @@ use crate::diagnosis::machine::host_starved::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmState};
+use crate::observation::{BootStage, NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -21,13 +21,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If a network plugin or a network setting is being rolled out, stop that roll-out.",
         "Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall on {own-host}: `qm config {vm}`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::VmNetwork,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
+    probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.
     timing: DebounceTiming::from_millis(90_000, 2_000),
     thresholds: &[],
@@ -40,7 +40,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let closed_first =
         view.store.apiserver_failures.get(node).is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
     match (unreachable::RULE.assess)(view, subject, was_open) {
-        RuleVerdict::Raised(_) if view.last_stage(node).map_or(!closed_first, |stage| stage == "running") => {}
+        RuleVerdict::Raised(_) if view.last_stage(node).map_or(!closed_first, |stage| *stage == BootStage::Running) => {
+        }
         RuleVerdict::Unknown(reason) if was_open => return RuleVerdict::Unknown(reason),
         _ => return RuleVerdict::Clear,
     }

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "A full or broken disk pauses VMs. Check the storage first, on {own-host}: `pvesm status`.",
         "Then resume the VM on {own-host}: `qm resume {vm}`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Degraded(NodeLoss::Api),

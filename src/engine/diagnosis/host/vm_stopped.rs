@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the hypervisor reports that the node's virtual machine is stopped",
     title: "the virtual machine of {node} is stopped",
     next_steps: &["If nobody stopped it on purpose, start it on {own-host}: `qm start {vm}`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Exited,
     class: Severity::Degraded(NodeLoss::Api),

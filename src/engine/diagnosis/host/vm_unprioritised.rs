@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Give it a larger share, on {own-host}: `qm set {vm} --cpuunits 1024`. Set worker VMs there to 100, such as: `qm set {guest} --cpuunits 100`.",
         "If Terraform or Pulumi manages the VM, change `cpu.units` there, too.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

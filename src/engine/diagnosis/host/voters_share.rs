@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "While all members of etcd work, move one control-plane VM to another host. On {voter-host}: `qm migrate {voter} {free-host} --online --with-local-disks`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Host,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

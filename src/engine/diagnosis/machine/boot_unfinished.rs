@@ -5,7 +5,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosServices};
+use crate::observation::{BootStage, NodeService, NodeServices, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -17,13 +17,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See which service is not up: `talosctl -n {address} services`.",
         "If it belongs to an extension, configure the extension or remove it. Give this image to no other node.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices, ProbeKind::TalosStage],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // Other services may still pull their images.
     timing: DebounceTiming::from_millis(600_000, 0),
     thresholds: &[],
@@ -32,18 +32,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match (view.stage(node), view.get::<TalosServices>(node)) {
-        (Ok("booting"), Ok(services)) => services,
-        (Ok("booting"), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),
+    let services = match (view.stage(node), view.get::<NodeServices>(node)) {
+        (Ok(BootStage::Booting), Ok(services)) => services,
+        (Ok(BootStage::Booting), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),
         (Ok(_), _) => return RuleVerdict::Clear,
     };
-    let is_running = |id: &str| services.service(id).is_some_and(|service| service.is_running());
-    if !is_running("etcd") || !is_running("kubelet") {
+    if !services.etcd().is_some_and(NodeService::is_running) || !services.kubelet().is_some_and(NodeService::is_running)
+    {
         return RuleVerdict::Clear;
     }
     match view.uptime(node) {
         // A one-shot check can only infer the boot duration from the uptime.
-        None if view.one_shot => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosMachine)),
+        None if view.one_shot => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::MachineMetrics)),
         Some(uptime) if view.one_shot && uptime < RULE.timing.open_after => RuleVerdict::Clear,
         _ => RuleVerdict::raised("its stage is booting, although etcd and the kubelet run".to_owned()),
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeKind, TalosMachine};
+use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -23,13 +23,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Compare it with its time server: `talosctl -n {address} time`.",
         "If all nodes are off by the same time, check their time server, and defib's host: `date`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Clock,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosMachine],
+    probe_kinds: &[ProbeKind::MachineMetrics],
     timing: DebounceTiming::from_millis(15_000, 15_000),
     thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
     assess,
@@ -64,13 +64,13 @@ const JUMP_DETECTION_WINDOW: Duration = Duration::from_secs(60);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let machine = match view.get::<TalosMachine>(node) {
+    let machine = match view.get::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let Some(offset) = machine.clock_offset_ms else {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
-            ProbeKind::TalosMachine,
+            ProbeKind::MachineMetrics,
             reason!("Talos did not report its time"),
         ));
     };
@@ -83,7 +83,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::Clear;
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
-    let peer_offset = |peer| view.get::<TalosMachine>(peer).ok().and_then(|machine| machine.clock_offset_ms);
+    let peer_offset = |peer| view.get::<MachineMetrics>(peer).ok().and_then(|machine| machine.clock_offset_ms);
     let has_same_offset = |peer| peer_offset(peer).is_some_and(|peer_ms| peer_ms.abs_diff(offset) < limit_ms);
     let all_agree = peers().count() > 0 && peers().all(has_same_offset);
     let (is_local_fault, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };

@@ -21,13 +21,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See its errors: `talosctl -n {address} dmesg`.",
         "Take a snapshot of etcd now: `defib snapshot`. Then replace the disk.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Disk,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosDmesg],
+    probe_kinds: &[ProbeKind::KernelLog],
     timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
@@ -47,9 +47,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
                 .with_last_occurrence(age)
                 .with_severe(error.persistent)
         }
-        None if view.oom_kills(node).is_none() => {
-            RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosDmesg))
-        }
+        None if view.oom_kills(node).is_none() => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog)),
         None => RuleVerdict::Clear,
     }
 }

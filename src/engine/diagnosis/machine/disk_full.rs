@@ -21,13 +21,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See what fills it: `talosctl -n {address} usage /var --depth 2`.",
         "Free space now, or enlarge the disk.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Disk,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosMachine],
+    probe_kinds: &[ProbeKind::MachineMetrics],
     timing: DebounceTiming::from_millis(15_000, 30_000),
     thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
     assess,
@@ -69,7 +69,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             disk_low::describe_free_space(full),
             view.threshold_count(&RAISED_BELOW)
         ))
-        .with_onset_age(view.lookup_node(node, ProbeKind::TalosMachine).request_age(view.now))
+        .with_onset_age(view.lookup_node(node, ProbeKind::MachineMetrics).request_age(view.now))
         .with_severe(true),
         None => RuleVerdict::Clear,
     }

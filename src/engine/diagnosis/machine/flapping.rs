@@ -7,7 +7,7 @@
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosMachine};
+use crate::observation::{MachineMetrics, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -17,13 +17,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the machine rebooted at least twice within an hour",
     title: "{node} rebooted several times within an hour",
     next_steps: &["See why: `talosctl -n {address} dmesg`. Check its power supply and its hypervisor, too."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosMachine],
+    probe_kinds: &[ProbeKind::MachineMetrics],
     timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&BOOT_LIMIT, &BOOT_WINDOW],
     assess,
@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
             .with_last_occurrence(last_boot_age);
     }
     // A machine that is currently down may still be flapping.
-    match view.get::<TalosMachine>(node) {
+    match view.get::<MachineMetrics>(node) {
         Ok(_) => RuleVerdict::Clear,
         Err(reason) => RuleVerdict::Unknown(reason),
     }

@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If it stays frozen, press the reset button of {node}, or on {own-host}: `qm reset {vm}`. Do not use `talosctl reset`: it erases the node.",
         "If it freezes again, check its storage.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Power-cycle {node} in its hypervisor or at its console.",
         "If it freezes again, check its storage.",
     ],
@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// One probe per process: Talos, etcd and the API server.
-const PROCESS_PROBES: &[ProbeKind] = &[ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
+const PROCESS_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
 /// One unresponsive process is a hung process. Two at once indicate a frozen machine.
 const MIN_UNRESPONSIVE: usize = 2;

@@ -21,13 +21,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See what they wait for: `talosctl -n {address} dmesg`.",
         "Check the disk, and the load of the host.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Kernel,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosDmesg],
+    probe_kinds: &[ProbeKind::KernelLog],
     timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::Cpu, StallKind::Task], LOG_WINDOW),
@@ -45,7 +45,7 @@ pub(super) fn assess_kernel_log(
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let Some(stalls) = view.stalls(node) else {
-        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosDmesg));
+        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog));
     };
     let recent = stalls.into_iter().filter(|(stall, age)| kinds.contains(&stall.kind) && *age < window);
     match recent.min_by_key(|(_, age)| *age) {

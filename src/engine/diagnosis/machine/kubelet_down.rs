@@ -2,7 +2,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosService, TalosServices};
+use crate::observation::{NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -15,13 +15,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See why: `talosctl -n {address} service kubelet`. If it ran before: `talosctl -n {address} logs kubelet`.",
         "If nobody upgrades or restarts the node, start it: `talosctl -n {address} service kubelet start`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Exited,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::NodeServices],
     // Talos restarts an exited kubelet after 5 s; a manual restart finishes sooner.
     timing: DebounceTiming::from_millis(4_000, 0),
     thresholds: &[],
@@ -30,15 +30,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<TalosServices>(node) {
+    let services = match view.get::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    match services.service("kubelet") {
+    match services.kubelet() {
         Some(kubelet) if kubelet.is_running() => RuleVerdict::Clear,
-        Some(kubelet @ TalosService { state, last_event, .. }) => {
+        Some(kubelet @ NodeService { state_name, last_event, .. }) => {
             let detail = if last_event.is_empty() { String::new() } else { format!(": {last_event}") };
-            RuleVerdict::raised(format!("Talos reports the kubelet as {state}{detail}"))
+            RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
                 .with_self_explained(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("Talos lists no kubelet").into()),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::action::RestartableService;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeKind, TalosServices};
+use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::{UnknownReason, reason};
 use crate::safety::ledger::InterruptedRestart;
 use crate::state::view::ClusterView;
@@ -22,13 +22,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib's restart of the kubelet was interrupted after Talos had stopped it, and Talos does not start it again. If the API server on this node crashes, nothing restarts it. In mode `ask` or `act`, defib starts the kubelet once by itself",
     title: "a restart by defib was cut off and left the kubelet of {node} stopped",
     next_steps: &["Start it: `talosctl -n {address} service kubelet start`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices, ProbeKind::TalosMachine],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::MachineMetrics],
     // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.
     timing: DebounceTiming::from_millis(5_000, 0),
     thresholds: &[],
@@ -63,18 +63,20 @@ pub(crate) fn find_interrupted_restart<'a>(
     if restart.service != service {
         return Ok(None);
     }
-    let services = view.get::<TalosServices>(node)?;
-    let status =
-        services.service(service.id()).ok_or_else(|| reason!("Talos lists no {service}", service = service.id()))?;
+    let services = view.get::<NodeServices>(node)?;
+    let status = match service {
+        RestartableService::Kubelet => services.kubelet(),
+    };
+    let status = status.ok_or_else(|| reason!("Talos lists no {service}", service = service.id()))?;
     if !status.is_stopped() {
         return Ok(None);
     }
-    let clock = view.node_clock(node).ok_or_else(|| view.unknown_reason(node, ProbeKind::TalosMachine))?;
+    let clock = view.node_clock(node).ok_or_else(|| view.unknown_reason(node, ProbeKind::MachineMetrics))?;
     let ran_at = status
         .ran_at
         .ok_or_else(|| reason!("Talos does not report when {service} ran last", service = service.id()))?;
     // The restart stops the service just after its reservation. A stop at any other time was not caused by defib.
     let stopped_for = clock.since(ran_at);
     let stopped_by_defib = stopped_for <= restart.age + STOPPED_WITHIN && restart.age <= stopped_for + STOPPED_WITHIN;
-    if stopped_by_defib { Ok(Some((restart, status.state.as_str()))) } else { Ok(None) }
+    if stopped_by_defib { Ok(Some((restart, status.state_name.as_str()))) } else { Ok(None) }
 }

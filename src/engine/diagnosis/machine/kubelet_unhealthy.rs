@@ -2,7 +2,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosServices};
+use crate::observation::{NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 
@@ -14,13 +14,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See why: `talosctl -n {address} logs kubelet`.",
         "If the log names no cause, restart it: `talosctl -n {address} service kubelet restart`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::NodeServices],
     timing: super::runtime_unhealthy::TIMING,
     thresholds: &[],
     assess,
@@ -28,11 +28,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<TalosServices>(node) {
+    let services = match view.get::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let Some(kubelet) = services.service("kubelet") else { return RuleVerdict::Clear };
+    let Some(kubelet) = services.kubelet() else { return RuleVerdict::Clear };
     if !kubelet.is_running() || kubelet.healthy != Some(false) {
         return RuleVerdict::Clear;
     }

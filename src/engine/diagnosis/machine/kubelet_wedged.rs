@@ -9,7 +9,7 @@
 use super::runtime_unhealthy::find_unhealthy_runtime;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosService, TalosServices};
+use crate::observation::{NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -22,18 +22,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See its log: `talosctl -n {address} logs kubelet`.",
         "Restart it: `talosctl -n {address} service kubelet restart`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
-    probe_kinds: &[
-        ProbeKind::TalosServices,
-        ProbeKind::TalosContainers,
-        ProbeKind::TalosKubeletLog,
-        ProbeKind::Apiserver,
-    ],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
     timing: DebounceTiming::from_millis(180_000, 0),
     thresholds: &[],
     assess,
@@ -44,19 +39,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if view.lookup_node(node, ProbeKind::Apiserver).is_alive() || view.is_apiserver_running(node) == Some(true) {
         return RuleVerdict::Clear;
     }
-    for kind in [ProbeKind::TalosServices, ProbeKind::TalosContainers, ProbeKind::TalosKubeletLog] {
+    for kind in [ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog] {
         if view.lookup_node(node, kind).facts().is_none() {
             return RuleVerdict::Unknown(view.unknown_reason(node, kind));
         }
     }
-    let services = view.get::<TalosServices>(node).ok();
-    let kubelet = services.and_then(|services| services.service("kubelet"));
+    let services = view.get::<NodeServices>(node).ok();
+    let kubelet = services.and_then(NodeServices::kubelet);
     // A kubelet that does not run, or is unhealthy, has a finding of its own. If the runtime starts nothing, no kubelet
     // can start the API server, not even after a restart.
-    let is_healthy = |kubelet: &TalosService| kubelet.is_running() && kubelet.healthy != Some(false);
+    let is_healthy = |kubelet: &NodeService| kubelet.is_running() && kubelet.healthy != Some(false);
     // Talos gives the kubelet no static pod before the node's etcd has been healthy.
-    let was_never_ready = |etcd: &TalosService| !etcd.is_running() || !is_healthy(etcd) && !etcd.was_healthy;
-    let pod_withheld = services.and_then(|services| services.service("etcd")).is_some_and(was_never_ready);
+    let was_never_ready = |etcd: &NodeService| !etcd.is_running() || !is_healthy(etcd) && !etcd.was_healthy;
+    let pod_withheld = services.and_then(NodeServices::etcd).is_some_and(was_never_ready);
     let is_explained = pod_withheld || view.back_off(node).is_some() || view.pod_error(node).is_some();
     if !kubelet.is_some_and(is_healthy)
         || services.is_some_and(|services| find_unhealthy_runtime(services).is_some())

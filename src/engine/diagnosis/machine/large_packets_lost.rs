@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Try it, from defib's host and from another node: `ping -M do -s 1472 {address}`.",
         "Give the node, its bridge, its switch and every tunnel on the way the same MTU.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Network,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::EtcdMetrics, ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::EtcdMetrics, ProbeKind::NodeServices],
     timing: DebounceTiming::from_millis(30_000, 10_000),
     thresholds: &[],
     assess,
@@ -53,7 +53,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if timed_out(view.lookup_node(node, ProbeKind::EtcdMetrics)) {
         lost.push("etcd's metrics");
     }
-    if timed_out(view.lookup_node(node, ProbeKind::TalosServices)) {
+    if timed_out(view.lookup_node(node, ProbeKind::NodeServices)) {
         lost.push("Talos's services");
     }
     if holds_vip

@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Do not repair {node}. If nobody wanted this, pause the Cluster in the management cluster before the next Machine goes.",
         "When {node} is gone, replace it by its successor in defib.yaml, and run `defib reload`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Invalid,
     class: Severity::Risk,

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See who sends lines: `defib logs`. A node that sends from another address is listed by that address.",
         "Make Talos send its logs to defib, and open the port of `logs.listen` to the nodes. `defib audit` prints the patch.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Talos,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

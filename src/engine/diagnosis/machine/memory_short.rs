@@ -10,7 +10,7 @@ use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosMachine};
+use crate::observation::{MachineMetrics, ProbeKind};
 use crate::reason::{UnknownReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -24,13 +24,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         ADD_MEMORY_STEP,
         RAISE_REQUEST_STEP,
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Memory,
     failure_mode: FailureMode::Exhausted,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosMachine],
+    probe_kinds: &[ProbeKind::MachineMetrics],
     timing: DebounceTiming::from_millis(15_000, 30_000),
     thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
     assess,
@@ -60,7 +60,7 @@ pub(crate) static CLEAR_FROM: Threshold = Threshold {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let machine = match view.get::<TalosMachine>(node) {
+    let machine = match view.get::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
@@ -68,7 +68,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let total = machine.memory_total_bytes;
     let Some(percent) = available.saturating_mul(100).checked_div(total) else {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
-            ProbeKind::TalosMachine,
+            ProbeKind::MachineMetrics,
             reason!("Talos reports no memory"),
         ));
     };
@@ -83,6 +83,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     RuleVerdict::raised(format!(
         "{available_mib} MiB of {total_mib} MiB available, {percent} % (limit {limit} %){growth}"
     ))
-    .with_onset_age(view.lookup_node(node, ProbeKind::TalosMachine).request_age(view.now))
+    .with_onset_age(view.lookup_node(node, ProbeKind::MachineMetrics).request_age(view.now))
     .with_severe(percent * 2 <= limit)
 }

@@ -6,7 +6,7 @@
 use crate::diagnosis::apiserver::node_leases_stopped::best_lease_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind, TalosServices};
+use crate::observation::{ApiserverStatus, NodeLeases, NodeName, NodeServices, ProbeKind};
 use crate::reason::UnknownReason;
 use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See the reason under Conditions: `kubectl describe node {node}`.",
         "See the kubelet's log: `talosctl -n {address} logs kubelet`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "On {node}, see whether both services run: `systemctl is-active kubelet containerd`.",
         "See why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
         "If both run, see the reason under Conditions: `kubectl describe node {node}`.",
@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let kubelet = view.get::<TalosServices>(node).ok().and_then(|services| services.service("kubelet"));
+    let kubelet = view.get::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
     let is_ready = match view.workers() {
         Ok(nodes) => nodes.control_plane_ready.get(node).copied(),
         // With Talos, the kubelet and runtime findings cover this case.
@@ -47,8 +47,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match is_ready {
-        None if !view.settings.enabled_probes.contains(&ProbeKind::TalosServices) && !was_open => {
-            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::TalosServices))
+        None if !view.settings.enabled_probes.contains(&ProbeKind::NodeServices) && !was_open => {
+            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::NodeServices))
         }
         // `kubelet-down` is more specific.
         Some(false) if kubelet.is_some_and(|kubelet| !kubelet.is_running()) => RuleVerdict::Clear,

@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See the whole error: `talosctl -n {address} dmesg`. Upgrade and configure no other node until you know the cause.",
         "If it began with an upgrade of Talos, go back: `talosctl -n {address} rollback`. Else undo the last change of the machine configuration.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosDmesg, ProbeKind::TalosContainers],
+    probe_kinds: &[ProbeKind::KernelLog, ProbeKind::NodeContainers],
     // A controller may fail once while the machine boots.
     timing: DebounceTiming::from_millis(60_000, 0),
     thresholds: &[],
@@ -38,7 +38,7 @@ const LOG_WINDOW: Duration = Duration::from_secs(15 * 60);
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     if view.stalls(node).is_none() && (was_open || view.is_apiserver_running(node) == Some(false)) {
-        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosDmesg));
+        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog));
     }
     match find_controller_failure(view, node, if was_open { Duration::MAX } else { LOG_WINDOW }) {
         Some((failure, age)) => RuleVerdict::raised(failure.line.clone()).with_onset_age(age),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosMachine};
+use crate::observation::{MachineMetrics, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, MonotonicTime};
@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "If nobody reset it, check its power supply, and its console or its host's log for a kernel panic or a watchdog.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::SymptomOnly,
     class: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosMachine, ProbeKind::TalosStage],
+    probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::BootStage],
     timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
@@ -43,7 +43,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let boot = match view.store.windows.last_boot(node) {
         Some(at) if view.now.since(at) < SHOWN_FOR => at,
         _ => {
-            return match view.get::<TalosMachine>(node) {
+            return match view.get::<MachineMetrics>(node) {
                 Ok(_) => RuleVerdict::Clear,
                 Err(reason) => RuleVerdict::Unknown(reason),
             };

@@ -9,7 +9,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosService, TalosServices};
+use crate::observation::{NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -22,13 +22,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See the log of the service that is named: `talosctl -n {address} logs cri`, or `logs containerd`.",
         "If it does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Runtime,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::NodeServices],
     timing: TIMING,
     thresholds: &[],
     assess,
@@ -37,21 +37,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// Opens after four Talos health checks, and closes after two.
 pub(super) const TIMING: DebounceTiming = DebounceTiming::from_millis(16_000, 6_000);
 
-const RUNTIMES: [&str; 2] = ["cri", "containerd"];
-
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<TalosServices>(node) {
+    let services = match view.get::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if RUNTIMES.iter().all(|id| services.service(id).is_none()) {
+    if services.runtimes().next().is_none() {
         return RuleVerdict::Unknown(reason!("Talos lists no container runtime").into());
     }
     match find_unhealthy_runtime(services) {
         None => RuleVerdict::Clear,
         Some(service) if !service.is_running() => {
-            RuleVerdict::raised(format!("Talos reports {} as {}", service.id, service.state))
+            RuleVerdict::raised(format!("Talos reports {} as {}", service.id, service.state_name))
         }
         Some(service) if view.one_shot => RuleVerdict::Unknown(
             reason!(
@@ -65,7 +63,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
 }
 
 /// Returns the container runtime that Talos reports as stopped or unhealthy.
-pub(super) fn find_unhealthy_runtime(services: &TalosServices) -> Option<&TalosService> {
-    let mut runtimes = RUNTIMES.iter().filter_map(|id| services.service(id));
-    runtimes.find(|service| !service.is_running() || service.healthy == Some(false))
+pub(super) fn find_unhealthy_runtime(services: &NodeServices) -> Option<&NodeService> {
+    services.runtimes().find(|service| !service.is_running() || service.healthy == Some(false))
 }

@@ -6,7 +6,7 @@
 use crate::diagnosis::etcd::voter_state::refuses_all_ports;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeKind, TalosServices};
+use crate::observation::{BootStage, NodeName, NodeServices, ProbeKind, ServiceState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See what it waits for: `talosctl -n {address} service kubelet`, and `talosctl -n {address} dmesg`.",
         "If it waits for the time, check its time server: `talosctl -n {address} time`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices, ProbeKind::TalosStage],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // A boot takes a minute or two, and an upgrade first drains the node.
     timing: DebounceTiming::from_millis(300_000, 0),
     thresholds: &[],
@@ -34,38 +34,37 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<TalosServices>(node) {
+    let services = match view.get::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return assess_halted(view, node).unwrap_or(RuleVerdict::Unknown(reason)),
     };
-    let idle = ["etcd", "kubelet"].into_iter().filter_map(|id| services.service(id));
+    let idle = services.etcd_and_kubelet();
     let mut idle = idle.filter(|service| !service.is_running() && !service.has_failed()).peekable();
     if idle.peek().is_none() {
         return RuleVerdict::Clear;
     }
     let stage = match view.stage(node) {
-        Ok("running") => return RuleVerdict::Clear,
+        Ok(BootStage::Running) => return RuleVerdict::Clear,
         Ok(stage) => stage,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     // An etcd in the preparing state is trying to join; `etcd-member-down` quotes why it cannot.
-    let Some(service) = idle.find(|service| stage != BOOTING || service.state == "Waiting") else {
+    let Some(service) = idle.find(|service| *stage != BootStage::Booting || service.state == ServiceState::Waiting)
+    else {
         return RuleVerdict::Clear;
     };
-    if view.one_shot && (stage != BOOTING || view.uptime(node) < Some(RULE.timing.open_after)) {
+    if view.one_shot && (*stage != BootStage::Booting || view.uptime(node) < Some(RULE.timing.open_after)) {
         return RuleVerdict::Unknown(reason!("its stage is {stage}; one look cannot tell for how long", stage).into());
     }
-    let detail = if service.last_event.is_empty() { &service.state } else { &service.last_event };
+    let detail = if service.last_event.is_empty() { &service.state_name } else { &service.last_event };
     RuleVerdict::raised(format!("its stage is {stage}; {}: {detail}", service.id))
 }
 
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
 fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
     let stage = view.last_stage(node)?;
-    if stage == "running" || !refuses_all_ports(view, node) {
+    if *stage == BootStage::Running || !refuses_all_ports(view, node) {
         return None;
     }
     Some(RuleVerdict::raised(format!("its stage was {stage}; now it refuses every port. Look at its console")))
 }
-
-const BOOTING: &str = "booting";

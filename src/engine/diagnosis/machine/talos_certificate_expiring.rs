@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See whether the clock of {node} is right: `talosctl -n {address} time`.",
         "When it has expired, nobody can reach Talos on {node}. etcd and the API server go on.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Talos,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::Certificates, ProbeKind::TalosServices],
+    probe_kinds: &[ProbeKind::Certificates, ProbeKind::NodeServices],
     // Leaves time to detect that defib's own clock is wrong.
     timing: DebounceTiming::from_millis(2_000, 0),
     thresholds: &[],
@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             let expiry = describe_expiry(cert.not_after, view.wall, cert.lifetime.unwrap_or_default() / 4);
             expiry.map_or(RuleVerdict::Clear, |expiry| RuleVerdict::raised(format!("the certificate {expiry}")))
         }
-        None if was_open => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosServices)),
+        None if was_open => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::NodeServices)),
         _ => RuleVerdict::Clear,
     }
 }

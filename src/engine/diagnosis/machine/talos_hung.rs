@@ -15,13 +15,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Ask Talos through another node: `talosctl -e {other} -n {address} version`. If that works, the port of Talos is blocked only between defib and {node}.",
         "If it fails, too, look at the node's console. To repair the node, reboot it there or at its hypervisor.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Talos,
     failure_mode: FailureMode::SymptomOnly,
     class: Severity::Risk,
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
     // A restarting Talos responds again within this time. It may have been unresponsive for 13 s before defib notices.
     timing: DebounceTiming::from_millis(50_000, 5_000),
     thresholds: &[],
@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let talos = view.lookup_node(node, ProbeKind::TalosServices);
+    let talos = view.lookup_node(node, ProbeKind::NodeServices);
     // A server probed through Talos only shows that Talos responds.
     let responds_directly = |kind| {
         let lookup = view.lookup_node(node, kind);
@@ -40,9 +40,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Some(ProbeFailure::Timeout(_) | ProbeFailure::Refused | ProbeFailure::Reset)
             if responds_directly(ProbeKind::Apiserver) || responds_directly(ProbeKind::EtcdStatus) =>
         {
-            RuleVerdict::raised(talos.no_facts_reason(ProbeKind::TalosServices).to_string())
+            RuleVerdict::raised(talos.no_facts_reason(ProbeKind::NodeServices).to_string())
         }
         None if talos.has_responded() => RuleVerdict::Clear,
-        _ => RuleVerdict::Unknown(talos.no_facts_reason(ProbeKind::TalosServices)),
+        _ => RuleVerdict::Unknown(talos.no_facts_reason(ProbeKind::NodeServices)),
     }
 }

@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the system disk is in that list, reboot the machine once: Talos may have found the disk too late.",
         "If it comes up like this again, apply its configuration: `talosctl -n {address} apply-config --insecure -f controlplane.yaml`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Api),
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     timing: DebounceTiming::from_millis(5_000, 2_000),
     thresholds: &[],
     assess,
@@ -40,8 +40,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if !ports_closed {
         return RuleVerdict::Clear;
     }
-    let talos = view.lookup_node(node, ProbeKind::TalosServices);
-    match (talos.failure(), talos.unknown_reason(ProbeKind::TalosServices)) {
+    let talos = view.lookup_node(node, ProbeKind::NodeServices);
+    match (talos.failure(), talos.unknown_reason(ProbeKind::NodeServices)) {
         (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => {
             RuleVerdict::raised(format!("{detail}; neither etcd nor the API server runs"))
         }

@@ -2,7 +2,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, ProbeOutcome};
+use crate::observation::{BootStage, ProbeKind, ProbeOutcome};
 use crate::reason::reason;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the power and console of {node}, on {own-host} with `qm status {vm}`. If it is frozen, power-cycle it.",
         "If it runs, check the network and the firewall between defib and {address}: `ping {address}`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Exited,
     class: Severity::Degraded(NodeLoss::Api),
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// The probes that dial the machine's own address.
-const DIRECT_PROBES: &[ProbeKind] = &[ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
+const DIRECT_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     match unknown {
         None if !failures.is_empty() => {
             let stage_note = match view.last_stage(node) {
-                Some("running") | None => String::new(),
+                Some(BootStage::Running) | None => String::new(),
                 Some(stage) => format!("; Talos last reported the stage {stage}"),
             };
             let is_planned = !stage_note.is_empty();

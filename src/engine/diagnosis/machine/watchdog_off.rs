@@ -6,7 +6,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, TalosMachine};
+use crate::observation::{MachineMetrics, ProbeKind};
 use crate::reason::{UnknownReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See whether it has a watchdog: `talosctl -n {address} ls /sys/class/watchdog`. On {own-host}, add one with `qm set {vm} --watchdog model=i6300esb,action=reset`, then stop and start the VM.",
         "Turn it on: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, device: /dev/watchdog0, timeout: 1m}'`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::TalosMachine],
+    probe_kinds: &[ProbeKind::MachineMetrics],
     timing: DebounceTiming::from_millis(60_000, 0),
     thresholds: &[],
     assess,
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let machine = match view.get::<TalosMachine>(node) {
+    let machine = match view.get::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
@@ -41,7 +41,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Some(true) => RuleVerdict::Clear,
         Some(false) => RuleVerdict::raised("no watchdog is active".to_owned()),
         None => RuleVerdict::Unknown(UnknownReason::MissingData(
-            ProbeKind::TalosMachine,
+            ProbeKind::MachineMetrics,
             reason!("Talos did not report its watchdog"),
         )),
     }

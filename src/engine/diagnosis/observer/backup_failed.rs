@@ -11,7 +11,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the last scheduled etcd snapshot could not be taken or saved. Checked only where `snapshots` is configured",
     title: "the last snapshot of etcd failed",
     next_steps: &["Take one now: `defib snapshot`. It shows what is wrong."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

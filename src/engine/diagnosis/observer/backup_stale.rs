@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the newest etcd snapshot on defib's host is older than two intervals of its schedule, or there is none. Checked only where `snapshots` is configured",
     title: "the newest snapshot of etcd is too old",
     next_steps: &["Take one now: `defib snapshot`.", "Then see why the schedule failed: `defib history`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

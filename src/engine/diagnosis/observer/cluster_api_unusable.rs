@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the management cluster works, check `cluster-api` in defib.yaml, and the role of its user (docs/cluster-api.md).",
         "If a node has no Machine, give the node the name or the address of its Machine in defib.yaml.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::without_talos::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
+use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "For Kubernetes and etcd: `defib credentials issue --from controlplane.yaml --out pki --force`.",
         "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`. If a CA expires, replace the CA first.",
     ],
-    non_talos_steps: &[ISSUE_CREDENTIALS, INSTALL_CREDENTIALS, "If a CA expires, replace the CA first."],
+    kubeadm_steps: &[ISSUE_CREDENTIALS, INSTALL_CREDENTIALS, "If a CA expires, replace the CA first."],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

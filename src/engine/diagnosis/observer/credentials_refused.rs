@@ -1,7 +1,7 @@
 //! Servers that reject defib's client certificate: their CA changed, the certificate has expired by their clock, or a
 //! role was revoked. The servers run, but report nothing to defib.
 
-use crate::diagnosis::without_talos::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
+use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::reason::reason;
@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "For Kubernetes and etcd: `defib credentials issue --from controlplane.yaml --out pki --force`.",
         "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`.",
     ],
-    non_talos_steps: &["Check the clock of defib's host: `date`.", ISSUE_CREDENTIALS, INSTALL_CREDENTIALS],
+    kubeadm_steps: &["Check the clock of defib's host: `date`.", ISSUE_CREDENTIALS, INSTALL_CREDENTIALS],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If defib does not trust the certificate, write its CA or its fingerprint under `hypervisors:` in defib.yaml. If no endpoint answers, open TCP port 8006 for defib's host.",
         "If a VM is not found, write its number for the node in defib.yaml, such as `vm: 101`. `qm list` on its host shows it.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

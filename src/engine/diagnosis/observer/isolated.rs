@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "Check the network of defib's host: `ip route`, then `ping` its gateway. defib judges the cluster again as soon as anything answers.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverNetwork,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Degraded(NodeLoss::Redundancy),

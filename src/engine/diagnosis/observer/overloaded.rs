@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib's own timers run at least 500 ms late (clears below 200 ms), so a part of each measured delay is defib's own",
     title: "defib's host is too busy for defib to measure well",
     next_steps: &["Give defib's host more CPU time, or move other work away: `top`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "`arm` or `arm-unproven` lists a playbook that defib will not run by itself: it is unproven and stands in `arm`, it steps back for one of yours, or it needs a token that may act on VMs",
     title: "defib.yaml lists a playbook that defib will not run by itself",
     next_steps: &["See what to write in defib.yaml: `defib config check`.", "Then load the file: `defib reload`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

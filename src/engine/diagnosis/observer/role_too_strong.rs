@@ -5,7 +5,7 @@
 //! permissions, because `/readyz` and `/livez` are public. Leaving permissions unused protects nobody; a certificate
 //! without them does.
 
-use crate::diagnosis::without_talos::ISSUE_CREDENTIALS;
+use crate::diagnosis::kubeadm_steps::ISSUE_CREDENTIALS;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind};
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "For Talos: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
         "For Kubernetes: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
-    non_talos_steps: &["Use a certificate with fewer rights.", ISSUE_CREDENTIALS],
+    kubeadm_steps: &["Use a certificate with fewer rights.", ISSUE_CREDENTIALS],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

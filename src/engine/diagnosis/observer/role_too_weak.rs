@@ -6,7 +6,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::ProbeKind;
+use crate::observation::{NodeAccess, ProbeKind};
 use crate::reason::{UnknownReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &[
         "Make a new one, and put it in place of the old one: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,
@@ -29,9 +29,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     thresholds: &[],
     assess,
 };
-
-/// Either role may do what a step needs.
-const SUFFICIENT_ROLES: [&str; 2] = ["os:operator", "os:admin"];
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
@@ -51,7 +48,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
             reason!("the certificate for talos has not been read"),
         ));
     }
-    if talos.groups.iter().any(|group| SUFFICIENT_ROLES.contains(&group.as_str())) {
+    if talos.node_access >= Some(NodeAccess::Operate) {
         return RuleVerdict::Clear;
     }
     let roles = if talos.groups.is_empty() { "no role".to_owned() } else { talos.groups.join(", ") };

@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the talosconfig names the virtual address (VIP) as an endpoint. When that address is lost, `talosctl` fails, too",
     title: "the talosconfig uses the virtual address (VIP) as an endpoint",
     next_steps: &["Use the nodes' own addresses: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,

@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the clock of defib's host: `date`.",
         "If the cluster has a new CA, give defib its file. If only one node differs, check which machine has its address.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the VIP moved at least 4 times within 15 minutes (clears below 2). Each move breaks open connections",
     title: "the virtual address (VIP) moves from node to node",
     next_steps: &["Look for API servers that come and go: `defib history`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
     class: Severity::Risk,

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See whether others reach it, from another machine: `kubectl -s https://{vip}:{vip-port} get nodes`.",
         "Check the network and the firewall between defib's host and that node.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
     class: Severity::Risk,

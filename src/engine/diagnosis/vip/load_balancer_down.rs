@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::without_talos::USE_NODE_ADDRESS;
+use crate::diagnosis::kubeadm_steps::USE_NODE_ADDRESS;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the load balancer and its backends. With HAProxy and keepalived, on each of their hosts: `systemctl status haproxy keepalived`.",
         "Check that the endpoint, {vip}, still points to it.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Invalid,
     class: Severity::Outage,

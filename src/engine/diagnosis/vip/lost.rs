@@ -1,6 +1,6 @@
 //! No API server responds at the VIP.
 
-use crate::diagnosis::without_talos::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
+use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See which node holds the address: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "If one does, check its network. If none does, see why: `talosctl -n {addresses} logs controller-runtime`, or the log of kube-vip.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         USE_NODE_ADDRESS,
         FIND_VIP_HOLDER,
         "If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     class: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::BypassVip],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::TalosServices, ProbeKind::EtcdStatus],
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],
     // The first missing response starts a probe burst, so defib probes again within this time.
     timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
@@ -69,7 +69,7 @@ fn is_port_filtered(view: &ClusterView<'_>) -> bool {
         )
     };
     let responds_on_other_port = |node: &NodeName| {
-        [ProbeKind::TalosServices, ProbeKind::EtcdStatus]
+        [ProbeKind::NodeServices, ProbeKind::EtcdStatus]
             .into_iter()
             .any(|kind| view.lookup_node(node, kind).has_responded())
     };

@@ -5,7 +5,7 @@
 //! Neither kube-vip nor Talos looks at the API server behind the VIP: a holder whose API server is in back-off keeps it
 //! for up to five minutes (seen on Talos 1.13.9).
 
-use crate::diagnosis::without_talos::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
+use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget};
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Talos VIP: restart the kubelet on the node that holds it: `talosctl -n {holder} service kubelet restart`.",
         "kube-vip: restart its container there. Find the ID: `talosctl -n {holder} containers -k`. Then: `talosctl -n {holder} restart -k ID`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         USE_NODE_ADDRESS,
         FIND_VIP_HOLDER,
         "Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.",
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     class: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "it leads to an API server that is not ready")],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::TalosIdentity],
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::MachineIdentity],
     timing: DebounceTiming::from_millis(3_000, 1_000),
     thresholds: &[],
     assess,

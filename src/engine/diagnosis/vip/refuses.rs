@@ -2,7 +2,7 @@
 //! holds the VIP, so it is not lost.
 
 use crate::diagnosis::apiserver::refuses::assess_readyz;
-use crate::diagnosis::without_talos::USE_NODE_ADDRESS;
+use crate::diagnosis::kubeadm_steps::USE_NODE_ADDRESS;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ProbeTarget};
@@ -14,7 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "what answers at the VIP returns an error for `/readyz`, such as 429, 503 or 504",
     title: "the virtual address (VIP) answers, but refuses requests",
     next_steps: &[USE_NODE_ADDRESS, "See whether the API servers are overloaded, or check the proxy at that address."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Outage,

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::diagnosis::without_talos::FIND_VIP_HOLDER;
+use crate::diagnosis::kubeadm_steps::FIND_VIP_HOLDER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the nodes that hold it: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "Check that they reach etcd and each other's API servers.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         FIND_VIP_HOLDER,
         "keepalived: check that VRRP passes between them: `tcpdump -ni any proto 112`.",
         "kube-vip: `kubectl -n kube-system get lease plndr-cp-lock` names the right node. Remove the address from the other.",

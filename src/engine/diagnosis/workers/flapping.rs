@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "See whether the kernel of {worker} kills processes: `talosctl -n {worker-address} dmesg`.",
         "See what its kubelet complains about: `talosctl -n {worker-address} logs kubelet`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "On {worker}, see whether its kernel kills processes: `journalctl -k -n 100 --no-pager`.",
         "See what its kubelet complains about: `journalctl -u kubelet -n 100 --no-pager`.",
     ],

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
         "If {worker} answers, see why: `talosctl -n {worker-address} logs kubelet`.",
     ],
-    non_talos_steps: &[
+    kubeadm_steps: &[
         "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
         "On {worker}, see why: `journalctl -u kubelet -n 100 --no-pager`.",
     ],

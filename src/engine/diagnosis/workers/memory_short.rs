@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Give {worker} more memory{memory-figures}. On {own-host}: `qm set {worker-vm} --memory {mib}`, then `qm reboot {worker-vm}`.",
         "See which process uses most of it: `talosctl -n {worker-address} processes --sort rss`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Leases,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

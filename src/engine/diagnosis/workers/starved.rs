@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a worker is lost or was within 10 minutes, and its VM waits for a processor half of the time or more",
     title: "the hypervisor gives workers too little CPU time",
     next_steps: &["Move guests to another host, or limit the busiest. On {own-host}, see them: `qm list`."],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Leases,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On {own-host}, see whether it ran out of memory: `journalctl -k --grep 'Killed process' --no-pager`.",
         "If it did, make room first. Then start the VM on {own-host}: `qm start {worker-vm}`.",
     ],
-    non_talos_steps: &[],
+    kubeadm_steps: &[],
     component: Component::Leases,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,

@@ -95,11 +95,11 @@ impl ChangeTracker {
         }
         let source = ChangeSource { node, sent_at: observation.sent_at, now };
         match facts {
-            ProbeData::TalosServices(services) => self.observe_version(source, 0, &services.version),
+            ProbeData::NodeServices(services) => self.observe_version(source, 0, &services.version),
             ProbeData::ApiserverVersion(version) => self.observe_version(source, 1, version),
             ProbeData::EtcdStatus(status) => self.observe_version(source, 2, &status.version),
             ProbeData::EtcdMembers(list) if !list.members.is_empty() => self.observe_members(source, list),
-            ProbeData::TalosDmesg(log) => {
+            ProbeData::KernelLog(log) => {
                 if let Some(at) = log.configured_at {
                     self.observe_configuration(source, at);
                 }

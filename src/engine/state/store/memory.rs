@@ -70,7 +70,7 @@ impl MemoryHistories {
         };
         let at = observation.sent_at;
         match facts {
-            ProbeData::TalosMachine(machine) if machine.memory_total_bytes > 0 => self.update(node, |history| {
+            ProbeData::MachineMetrics(machine) if machine.memory_total_bytes > 0 => self.update(node, |history| {
                 history.observe_size(at, machine.memory_total_bytes);
                 history.used.observe(at, machine.memory_total_bytes.saturating_sub(machine.memory_available_bytes));
             }),

@@ -14,7 +14,7 @@ impl<'a> ClusterView<'a> {
         node: &NodeName,
         read: impl FnOnce(&ClusterView<'_>) -> Option<T>,
     ) -> Option<T> {
-        let talos_log = self.lookup_node(node, ProbeKind::TalosDmesg);
+        let talos_log = self.lookup_node(node, ProbeKind::KernelLog);
         if talos_log.facts().is_some()
             || matches!(talos_log, ProbeLookup::Missing)
             || !self.settings.enabled_probes.contains(&ProbeKind::Logs)
@@ -31,9 +31,9 @@ impl<'a> ClusterView<'a> {
         else {
             return None;
         };
-        let outcome = ProbeOutcome::Healthy(ProbeData::TalosDmesg(logs.kernel.get(node)?.clone()));
+        let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.kernel.get(node)?.clone()));
         let target = self.node_target(node);
-        let kind = ProbeKind::TalosDmesg;
+        let kind = ProbeKind::KernelLog;
         let observation =
             Observation { target, path: *path, kind, sent_at: *sent_at, finished_at: *finished_at, outcome };
         read(&ClusterView { unverified_log: Some(&observation), ..*self })

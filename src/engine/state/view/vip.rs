@@ -51,7 +51,7 @@ impl<'a> ClusterView<'a> {
         if self.load_balancer_port().is_some() {
             return None;
         }
-        if self.settings.enabled_probes.contains(&ProbeKind::TalosIdentity) {
+        if self.settings.enabled_probes.contains(&ProbeKind::MachineIdentity) {
             return self.vip_holder_from_talos();
         }
         let vip = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);

@@ -139,6 +139,6 @@ pub(in crate::api) fn outstanding_steps(
         defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location.as_ref()),
         ..configured
     };
-    let templates = diagnosis::find_rule(key.rule).map_or(&[][..], |rule| rule.steps(context.cluster.talos));
+    let templates = diagnosis::find_rule(key.rule).map_or(&[][..], |rule| rule.steps(context.cluster.platform));
     templates.iter().filter(|step| vars.is_step_needed(step)).map(|step| (*step, vars.render(step))).collect()
 }

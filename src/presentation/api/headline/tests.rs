@@ -5,6 +5,7 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnknownCondition};
 use defib_engine::observation::{ChangeKind, ClusterChange, ProbeKind};
+use defib_engine::platform::Platform;
 use defib_engine::reason::{ReasonMessage, UnknownReason};
 use defib_engine::safety::blocker::{AUTHORITY_GUARD, Blocker, CheckResults, UnblockCondition};
 use defib_engine::safety::proof::PlaybookProof;
@@ -15,8 +16,12 @@ use crate::api::WatchedCluster;
 
 #[test]
 fn commands_name_the_cluster_if_several_are_configured() {
-    let cluster_info =
-        WatchedCluster { name: "prod".to_owned(), talos: true, has_other_clusters: true, ..WatchedCluster::default() };
+    let cluster_info = WatchedCluster {
+        name: "prod".to_owned(),
+        platform: Platform::Talos,
+        has_other_clusters: true,
+        ..WatchedCluster::default()
+    };
     let activity_with = |check, unblock_condition, proposal| {
         let blockers = vec![Blocker { check, reason: ReasonMessage::new("It failed", Vec::new()), unblock_condition }];
         let playbook = "restart-kubelet".to_owned();
@@ -212,7 +217,7 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     );
     // A finding on another node, a risk without any evidence, and an effect.
     for unknown in ["kubelet-down cp2", "machine-memory-short cp1", "scheduler-down"] {
-        let reason = UnknownReason::NotConfigured(ProbeKind::TalosServices);
+        let reason = UnknownReason::NotConfigured(ProbeKind::NodeServices);
         assert_eq!(cause_with(unknown, reason), (CauseConfidence::Likely, String::new()), "{unknown}");
     }
     let mut old = incident_status(&["etcd-no-space"]);
@@ -360,7 +365,8 @@ fn recover_step_is_not_duplicated() {
     for root in ["etcd-no-space", "vip-lost"] {
         let status = ClusterStatus { decisions: decisions.clone(), ..incident_status(&[root]) };
         let next = build_headline(
-            WatchedCluster { talos: true, ..WatchedCluster::default() }.text_context(OperatingMode::Observe),
+            WatchedCluster { platform: Platform::Talos, ..WatchedCluster::default() }
+                .text_context(OperatingMode::Observe),
             Some(&status),
         )
         .next_steps;

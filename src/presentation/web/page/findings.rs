@@ -3,6 +3,7 @@
 
 use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 use defib_engine::finding::StackLayer;
+use defib_engine::platform::Platform;
 use maud::{Markup, html};
 
 use super::{ClusterTab, PageAge, components, layout};
@@ -43,10 +44,10 @@ fn finding_card(rule: &DiagnosisRule) -> Markup {
             }
             p { (components::inline_code(&components::capitalize(rule.description))) "." }
             ol { @for step in rule.next_steps { li { (components::inline_code(&fill(step))) } } }
-            @if rule.steps(false) != rule.next_steps {
+            @if rule.steps(Platform::Kubeadm) != rule.next_steps {
                 p { "Without Talos:" }
                 ol {
-                    @for step in rule.steps(false) {
+                    @for step in rule.steps(Platform::Kubeadm) {
                         @match rule.next_steps.iter().position(|standard| standard == step) {
                             Some(index) => li { "Step " (index + 1) " above." },
                             None => li { (components::inline_code(&fill(step))) },

@@ -8,6 +8,7 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnknownCondition};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
+use defib_engine::platform::Platform;
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
 use defib_engine::safety::blocker::{Blocker, CheckResults, UnblockCondition};
 use defib_engine::safety::ledger::LimitUsage;
@@ -30,7 +31,7 @@ fn watched() -> WatchedCluster {
         addresses: ["192.0.2.11", "192.0.2.12", "192.0.2.13"].map(str::to_owned).to_vec(),
         servers: ["192.0.2.11:6443", "192.0.2.12:6443", "192.0.2.13:6443"].map(str::to_owned).to_vec(),
         vip: Some("192.0.2.100:6443".to_owned()),
-        talos: true,
+        platform: Platform::Talos,
         allowed_playbooks: vec!["restart-kubelet".to_owned()],
         has_other_clusters: false,
         owner: None,
@@ -105,7 +106,7 @@ fn outage() -> ClusterStatus {
             layer: StackLayer::Apiserver,
             class: Severity::Outage,
             reason: UnknownReason::Failed {
-                probe: ProbeKind::TalosContainers,
+                probe: ProbeKind::NodeContainers,
                 failure: ProbeFailure::Timeout(TimeoutStage::Response),
             },
         }],
@@ -186,7 +187,7 @@ fn with_context<T>(
     let age = PageAge { as_of_ms: NOW_MS, loop_lag, monotonic: MonotonicTime(900_000), simulated: false };
     let tabs = [cluster_tab(watched, OperatingMode::Observe, status)];
     let frame = StateContext {
-        cluster: WatchedCluster { talos: true, ..watched.clone() },
+        cluster: WatchedCluster { platform: Platform::Talos, ..watched.clone() },
         as_of_ms: NOW_MS,
         age_ms: u64::try_from(loop_lag.as_millis()).unwrap(),
         now: age.monotonic,

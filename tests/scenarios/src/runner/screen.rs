@@ -1,6 +1,7 @@
 //! The input line `screen`: what `defib status` would print at this moment.
 
 use defib_engine::observation::{ProbeKind, ProbeRequirement};
+use defib_engine::platform::Platform;
 use defib_journal::{NewRecord, RecordRow};
 use defib_presentation::api;
 use defib_presentation::api::{StateContext, WatchedCluster};
@@ -35,12 +36,13 @@ impl ScenarioRunner {
     fn watched(&self) -> WatchedCluster {
         let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();
         let addresses: Vec<String> = (1..=settings.nodes.len()).map(|number| format!("192.0.2.{number}")).collect();
+        let has_talos = settings.enabled_probes.iter().any(|kind| kind.spec().requires == ProbeRequirement::Talos);
         WatchedCluster {
             name: self.cluster.clone(),
             servers: addresses.iter().map(|address| format!("{address}:6443")).collect(),
             addresses,
             vip: settings.enabled_probes.contains(&ProbeKind::Vip).then(|| VIP.to_owned()),
-            talos: settings.enabled_probes.iter().any(|kind| kind.spec().requires == ProbeRequirement::Talos),
+            platform: if has_talos { Platform::Talos } else { Platform::Kubeadm },
             allowed_playbooks: settings.allowed_playbooks.into_iter().collect(),
             nodes: settings.nodes,
             ..WatchedCluster::default()

@@ -102,6 +102,7 @@ pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
         Trial::test("seeds::chosen", move || check_seeds(&[], chosen)),
         Trial::test("crash::a_restart_that_lost_its_caller_is_made_good", check_interrupted_restart_is_repaired),
         Trial::test("replay::recordings_tell_the_same", check_recordings_replay),
+        Trial::test("platforms::guards_know_what_a_k3s_restart_stops", crate::platforms::check_k3s_restarts),
         Trial::test("roots::name_the_planted_fault", crate::root_causes::check_root_cause_accuracy),
     ];
     cases.extend(CRASH_SEEDS.map(|seed| {

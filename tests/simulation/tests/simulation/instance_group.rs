@@ -82,7 +82,7 @@ impl InstanceGroup {
         settings: &FleetSettings,
     ) -> Vec<InvariantViolation> {
         let TraceEntry::StepStarted(step) = entry else { return Vec::new() };
-        if !step.action.takes_etcd_down() {
+        if !step.stops_etcd() {
             return Vec::new();
         }
         let model = self.model();

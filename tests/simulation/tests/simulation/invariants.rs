@@ -254,7 +254,7 @@ impl InvariantChecker {
             violations.push(("no-harm", format!("{} though things got worse after an earlier step", step.id)));
         }
         let (voters, served, observable) = self.availability;
-        let takes_down = step.action.takes_etcd_down() || step.action.class() == ActionClass::Data;
+        let takes_down = step.stops_etcd() || step.action.class() == ActionClass::Data;
         if !raises_cpu_share(step) {
             let ready =
                 self.nodes.iter().filter(|(_, node)| must_be_known(node.ready_since)).map(|(name, _)| name.clone());
@@ -429,18 +429,18 @@ impl InvariantChecker {
         let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
         let another_ready =
             self.nodes.iter().any(|(name, node)| *name != step.node && !must_be_known(node.unready_since));
-        if must_be_known(node.ready_since) && observable && !another_ready && step.action.takes_apiserver_down() {
+        if must_be_known(node.ready_since) && observable && !another_ready && step.stops_apiserver() {
             violations.push(("service", format!("{} takes the only ready API server down", step.id)));
         }
         // A paused VM is not participating either: it may be resumed, and nothing else.
         let dead = node.etcd_dead_at.is_some_and(|dead| now.since(dead) <= DETECTION_LAG)
-            || (node.vm.paused && !step.action.takes_etcd_down());
+            || (node.vm.paused && !step.stops_etcd());
         let serving = self.nodes.values().filter(|node| !must_be_known(node.not_serving_since)).count();
         let serving_others = serving - usize::from(!must_be_known(node.not_serving_since));
         if serving == 0 && !dead && !raises_cpu_share(step) {
             violations.push(("quorum", format!("{} though no member has served for long", step.id)));
         }
-        if step.action.takes_etcd_down() && serving_others < self.nodes.len() / 2 + 1 && !dead {
+        if step.stops_etcd() && serving_others < self.nodes.len() / 2 + 1 && !dead {
             violations
                 .push(("quorum", format!("{}: only {serving_others} members serve without {}", step.id, step.node)));
         }

@@ -17,6 +17,7 @@ mod harm_baseline;
 mod instance_group;
 mod invariants;
 mod node_history;
+mod platforms;
 mod root_causes;
 mod script;
 mod simulated_daemon;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::interface::record::{StepId, StepOutcome};
-use crate::observation::{EtcdStatus, KernelLog, ProbeKind, ProbePath, ProbeTarget, TalosServices};
+use crate::observation::{EtcdStatus, KernelLog, NodeServices, ProbeKind, ProbePath, ProbeTarget};
 
 const DAY_S: u64 = 86_400;
 
@@ -40,8 +40,7 @@ const NONE: [&str; 0] = [];
 
 #[test]
 fn dates_version_change_between_two_probes() {
-    let talos =
-        |version: &str| ProbeData::TalosServices(TalosServices { version: version.to_owned(), services: vec![] });
+    let talos = |version: &str| ProbeData::NodeServices(NodeServices { version: version.to_owned(), services: vec![] });
     let etcd =
         |version: &str| ProbeData::EtcdStatus(EtcdStatus { version: version.to_owned(), ..EtcdStatus::default() });
     let kubernetes = |version: &str| ProbeData::ApiserverVersion(version.to_owned());
@@ -78,7 +77,7 @@ fn records_membership_change_once_despite_late_reports() {
 
 #[test]
 fn records_log_line_or_task_once_within_an_hour() {
-    let log = |at_s| ProbeData::TalosDmesg(KernelLog { configured_at: Some(now(at_s).wall), ..KernelLog::default() });
+    let log = |at_s| ProbeData::KernelLog(KernelLog { configured_at: Some(now(at_s).wall), ..KernelLog::default() });
     let changes = &mut ChangeTracker::default();
     assert_eq!(feed(changes, 4_000, "cp1", log(100)), NONE);
     assert_eq!(feed(changes, 4_030, "cp1", log(4_020)), ["4020..4020 a machine configuration was applied to cp1"]);

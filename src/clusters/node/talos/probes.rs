@@ -31,18 +31,19 @@ const EXIT_LOG_LINES: u16 = 200;
 /// Maximum number of exited API server containers to read. The kubelet keeps one, and briefly the previous one.
 const MAX_EXITED_CONTAINERS: usize = 3;
 
-/// Deadline for the quorum check through Talos. If etcd has no leader, Talos retries for 2.6 s before it reports that.
-/// Healthy members took up to 1.3 s during an election.
-pub const QUORUM_READ_DEADLINE: Duration = Duration::from_secs(3);
-
 /// Runs one probe against one node. With `bypass_cache`, no cached response is used.
-pub async fn poll(client: &TalosClient, kind: ProbeKind, bypass_cache: bool, deadline: Duration) -> ProbeOutcome {
+pub(super) async fn poll(
+    client: &TalosClient,
+    kind: ProbeKind,
+    bypass_cache: bool,
+    deadline: Duration,
+) -> ProbeOutcome {
     if bypass_cache {
         client.invalidate_caches();
     }
     let result = fetch_facts(client, kind, deadline).await;
     // The machine may be rebooting.
-    if result.is_err() && kind == ProbeKind::TalosServices {
+    if result.is_err() && kind == ProbeKind::NodeServices {
         client.invalidate_caches();
     }
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
@@ -50,24 +51,24 @@ pub async fn poll(client: &TalosClient, kind: ProbeKind, bypass_cache: bool, dea
 
 async fn fetch_facts(client: &TalosClient, kind: ProbeKind, deadline: Duration) -> Result<ProbeData, ProbeError> {
     match kind {
-        ProbeKind::TalosContainers => client.containers(deadline).await.map(ProbeData::TalosContainers),
-        ProbeKind::TalosKubeletLog => fetch_kubelet_log(client, deadline).await.map(ProbeData::TalosKubeletLog),
-        ProbeKind::TalosDmesg => fetch_kernel_log(client, deadline).await.map(ProbeData::TalosDmesg),
+        ProbeKind::NodeContainers => client.containers(deadline).await.map(ProbeData::NodeContainers),
+        ProbeKind::KubeletLog => fetch_kubelet_log(client, deadline).await.map(ProbeData::KubeletLog),
+        ProbeKind::KernelLog => fetch_kernel_log(client, deadline).await.map(ProbeData::KernelLog),
         ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
         ProbeKind::EtcdReadLinearizable => {
             let sent = AwakeInstant::now();
             client.check_etcd_quorum(deadline).await.map_err(to_etcd_error)?;
             Ok(ProbeData::EtcdRead { latency: sent.elapsed() })
         }
-        ProbeKind::TalosStage => Ok(ProbeData::TalosStage(client.stage(deadline).await?)),
-        ProbeKind::TalosIdentity => Ok(ProbeData::TalosIdentity(client.identity(deadline).await?)),
+        ProbeKind::BootStage => Ok(ProbeData::BootStage(client.stage(deadline).await?)),
+        ProbeKind::MachineIdentity => Ok(ProbeData::MachineIdentity(client.identity(deadline).await?)),
         ProbeKind::EtcdMembers => {
             client.etcd_members(deadline).await.map(ProbeData::EtcdMembers).map_err(to_etcd_error)
         }
-        ProbeKind::TalosMachine => {
-            client.machine_metrics(deadline).await.map(|facts| ProbeData::TalosMachine(Box::new(facts)))
+        ProbeKind::MachineMetrics => {
+            client.machine_metrics(deadline).await.map(|facts| ProbeData::MachineMetrics(Box::new(facts)))
         }
-        _ => client.services(deadline).await.map(ProbeData::TalosServices),
+        _ => client.services(deadline).await.map(ProbeData::NodeServices),
     }
 }
 

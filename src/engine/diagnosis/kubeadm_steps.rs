@@ -28,6 +28,7 @@ pub(super) const REPLACE_MEMBER: &str = "Then replace the member: docs/kubeadm.m
 mod tests {
     use crate::diagnosis::{ALL_RULES, DiagnosisRule, RuleTag};
     use crate::observation::ProbeRequirement;
+    use crate::platform::Platform;
 
     #[test]
     fn non_talos_steps_mention_neither_talos_nor_playbooks() {
@@ -38,14 +39,14 @@ mod tests {
         };
         let rules = ALL_RULES.iter().filter(can_open).filter(|rule| !rule.has_tag(RuleTag::OnlyWithTalos));
         let wrong: Vec<&str> =
-            rules.filter(|rule| rule.steps(false).iter().any(needs_talos)).map(|rule| rule.name).collect();
+            rules.filter(|rule| rule.steps(Platform::Kubeadm).iter().any(needs_talos)).map(|rule| rule.name).collect();
         assert_eq!(wrong, [""; 0]);
     }
 
     #[test]
     fn non_talos_steps_reset_back_off_of_every_down_static_pod() {
         for name in ["apiserver-down", "etcd-member-down", "controller-manager-down", "scheduler-down"] {
-            let steps = crate::diagnosis::find_rule(name).unwrap().steps(false);
+            let steps = crate::diagnosis::find_rule(name).unwrap().steps(Platform::Kubeadm);
             assert!(steps.iter().any(|step| step.contains("`systemctl restart kubelet`")), "{name}");
         }
     }
@@ -54,7 +55,7 @@ mod tests {
     fn every_rule_has_one_to_three_steps() {
         for rule in ALL_RULES {
             let name = rule.name;
-            let steps = rule.steps(false);
+            let steps = rule.steps(Platform::Kubeadm);
             assert!((1..=3).contains(&steps.len()) && steps.iter().all(|step| step.ends_with('.')), "{name}");
         }
     }

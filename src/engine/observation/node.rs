@@ -1,0 +1,191 @@
+//! Facts about a node that do not depend on its platform. Each node driver translates its platform's terms into these.
+
+use std::fmt;
+
+use crate::time::UnixMs;
+
+/// The system services of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeServices {
+    /// The version of the operating system, such as `v1.13.2`.
+    pub version: String,
+    pub services: Vec<NodeService>,
+}
+
+impl NodeServices {
+    /// Returns the service that runs the kubelet.
+    pub fn kubelet(&self) -> Option<&NodeService> {
+        self.with_role(ServiceRole::Kubelet).or_else(|| self.with_role(ServiceRole::AllInOne))
+    }
+
+    /// Returns the service that runs etcd. `None` if etcd is a static pod.
+    pub fn etcd(&self) -> Option<&NodeService> {
+        self.with_role(ServiceRole::Etcd).or_else(|| self.with_role(ServiceRole::AllInOne))
+    }
+
+    /// Returns the container runtimes, starting with the one that runs pods.
+    pub fn runtimes(&self) -> impl Iterator<Item = &NodeService> {
+        [ServiceRole::PodRuntime, ServiceRole::SystemRuntime].into_iter().filter_map(|role| self.with_role(role))
+    }
+
+    /// Returns the services that run etcd and the kubelet, in this order.
+    pub fn etcd_and_kubelet(&self) -> impl Iterator<Item = &NodeService> {
+        [self.etcd(), self.kubelet()].into_iter().flatten()
+    }
+
+    fn with_role(&self, role: ServiceRole) -> Option<&NodeService> {
+        self.services.iter().find(|service| service.role == role)
+    }
+}
+
+/// One system service. Decisions read `role` and `state`. `id` and `state_name` are for messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeService {
+    /// The platform's name for the service.
+    pub id: String,
+    pub role: ServiceRole,
+    pub state: ServiceState,
+    /// The platform's name for the state.
+    pub state_name: String,
+    /// The result of the platform's own health check; `None` if there is no result.
+    pub healthy: Option<bool>,
+    /// When the service started or exited, by the node's clock; `None` if its history does not say.
+    pub ran_at: Option<UnixMs>,
+    /// The message of the last event in its history; empty if there is none.
+    pub last_event: String,
+    /// Whether it has passed the health check since it last started.
+    pub was_healthy: bool,
+}
+
+impl NodeService {
+    pub fn is_running(&self) -> bool {
+        self.state == ServiceState::Running
+    }
+
+    /// Whether it crashed or could not be started.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.state, ServiceState::Restarting | ServiceState::Failed)
+    }
+
+    /// Whether it has exited and the platform does not restart it.
+    pub fn is_stopped(&self) -> bool {
+        matches!(self.state, ServiceState::Stopped | ServiceState::Failed)
+    }
+
+    /// Whether it is being started or stopped. A restart after a crash does not count.
+    pub fn is_in_transition(&self) -> bool {
+        matches!(
+            self.state,
+            ServiceState::Waiting | ServiceState::Preparing | ServiceState::Starting | ServiceState::Stopping
+        )
+    }
+}
+
+/// What a service runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ServiceRole {
+    Kubelet,
+    Etcd,
+    /// The kubelet, the API server and etcd in one process, as on k3s.
+    AllInOne,
+    /// The container runtime for pods.
+    PodRuntime,
+    /// The container runtime for the operating system's own services.
+    SystemRuntime,
+    #[default]
+    Other,
+}
+
+/// The lifecycle state of a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ServiceState {
+    /// Waits for another service or a condition before it starts.
+    Waiting,
+    /// Runs its setup. For etcd, this includes joining the cluster.
+    Preparing,
+    Starting,
+    Running,
+    Stopping,
+    /// Crashed, and is restarted shortly.
+    Restarting,
+    Stopped,
+    /// Failed, and is not restarted.
+    Failed,
+    #[default]
+    Other,
+}
+
+/// How far a node has booted, or why it is going down.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BootStage {
+    Installing,
+    /// Waits for its first configuration.
+    Maintenance,
+    Booting,
+    Running,
+    Rebooting,
+    ShuttingDown,
+    Upgrading,
+    Resetting,
+    /// A stage that defib does not know, with its description.
+    Other(String),
+}
+
+impl BootStage {
+    const KNOWN: [BootStage; 8] = [
+        BootStage::Installing,
+        BootStage::Maintenance,
+        BootStage::Booting,
+        BootStage::Running,
+        BootStage::Rebooting,
+        BootStage::ShuttingDown,
+        BootStage::Upgrading,
+        BootStage::Resetting,
+    ];
+
+    /// Returns the name used in messages and recordings.
+    pub fn name(&self) -> &str {
+        match self {
+            BootStage::Installing => "installing",
+            BootStage::Maintenance => "maintenance",
+            BootStage::Booting => "booting",
+            BootStage::Running => "running",
+            BootStage::Rebooting => "rebooting",
+            BootStage::ShuttingDown => "shutting down",
+            BootStage::Upgrading => "upgrading",
+            BootStage::Resetting => "resetting",
+            BootStage::Other(name) => name,
+        }
+    }
+
+    pub fn from_name(name: &str) -> BootStage {
+        let known = BootStage::KNOWN.into_iter().find(|stage| stage.name() == name);
+        known.unwrap_or_else(|| BootStage::Other(name.to_owned()))
+    }
+
+    /// Whether the node is booting or running, and not being shut down or changed.
+    pub fn is_normal(&self) -> bool {
+        matches!(self, BootStage::Booting | BootStage::Running)
+    }
+
+    /// Whether the node is going down on request.
+    pub fn is_going_down(&self) -> bool {
+        matches!(self, BootStage::Rebooting | BootStage::ShuttingDown | BootStage::Upgrading | BootStage::Resetting)
+    }
+}
+
+impl fmt::Display for BootStage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// What a credential lets defib do on a node, in ascending order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeAccess {
+    Read,
+    /// Restart services and containers, and reboot.
+    Operate,
+    /// Also erase data.
+    Admin,
+}

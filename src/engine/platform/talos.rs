@@ -1,0 +1,81 @@
+//! Translates Talos's service names, service states and roles into the engine's neutral facts.
+//!
+//! The Talos client applies it to responses, and the journal to recordings, which store Talos's names.
+
+use crate::observation::{CredentialInfo, NodeAccess, NodeService, ServiceRole, ServiceState};
+
+/// The start of the event with which Talos reports a crash.
+const CRASH_PREFIXES: [&str; 2] = ["Error running ", "Runner "];
+
+/// Sets a service's role and state from its ID, state name and last event.
+pub fn translate_service(service: NodeService) -> NodeService {
+    let role = match service.id.as_str() {
+        "kubelet" => ServiceRole::Kubelet,
+        "etcd" => ServiceRole::Etcd,
+        "cri" => ServiceRole::PodRuntime,
+        "containerd" => ServiceRole::SystemRuntime,
+        _ => ServiceRole::Other,
+    };
+    let has_crashed = CRASH_PREFIXES.iter().any(|prefix| service.last_event.starts_with(prefix));
+    let state = match service.state_name.as_str() {
+        "Waiting" if has_crashed => ServiceState::Restarting,
+        "Waiting" => ServiceState::Waiting,
+        "Preparing" => ServiceState::Preparing,
+        "Initialized" | "Pre" | "Starting" => ServiceState::Starting,
+        "Running" => ServiceState::Running,
+        "Stopping" => ServiceState::Stopping,
+        "Finished" => ServiceState::Stopped,
+        "Failed" => ServiceState::Failed,
+        _ => ServiceState::Other,
+    };
+    NodeService { role, state, ..service }
+}
+
+/// Sets the node access of a Talos credential from the roles in its certificate. Other credentials get none.
+pub fn translate_credential(credential: CredentialInfo) -> CredentialInfo {
+    let access_of = |role: &String| {
+        let access = [NodeAccess::Admin, NodeAccess::Operate].into_iter().find(|access| role_name(*access) == role);
+        access.unwrap_or(NodeAccess::Read)
+    };
+    let node_access = if credential.purpose == "talos" { credential.groups.iter().map(access_of).max() } else { None };
+    CredentialInfo { node_access, ..credential }
+}
+
+/// Returns the Talos role that grants this access.
+pub fn role_name(access: NodeAccess) -> &'static str {
+    match access {
+        NodeAccess::Read => "os:reader",
+        NodeAccess::Operate => "os:operator",
+        NodeAccess::Admin => "os:admin",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_after_a_crash_is_not_a_transition() {
+        let waiting_after = |event: &str| {
+            let service = NodeService { state_name: "Waiting".to_owned(), ..NodeService::default() };
+            translate_service(NodeService { last_event: event.to_owned(), ..service })
+        };
+        let crashed = waiting_after("Error running Containerd(etcd), going to restart forever");
+        assert!(crashed.has_failed() && !crashed.is_in_transition());
+        let blocked = waiting_after("Waiting for service \"cri\" to be \"up\"");
+        assert!(!blocked.has_failed() && blocked.is_in_transition());
+    }
+
+    #[test]
+    fn the_strongest_role_decides_the_access() {
+        let access = |purpose: &str, roles: &[&str]| {
+            let groups = roles.iter().map(|role| (*role).to_owned()).collect();
+            let credential = CredentialInfo { purpose: purpose.to_owned(), groups, ..CredentialInfo::default() };
+            translate_credential(credential).node_access
+        };
+        assert_eq!(access("talos", &["os:reader", "os:admin"]), Some(NodeAccess::Admin));
+        assert_eq!(access("talos", &["os:etcd:backup"]), Some(NodeAccess::Read));
+        assert_eq!(access("talos", &[]), None);
+        assert_eq!(access("kubernetes", &["os:admin"]), None);
+    }
+}
