@@ -11,13 +11,13 @@ use crate::observation::{NodeAccess, NodeName};
 pub enum Action {
     /// Saves evidence about the node. Read-only.
     CollectEvidence,
-    /// Restarts a Talos service on the node.
+    /// Restarts a system service on the node.
     RestartService {
         service: RestartableService,
         /// Timeout of the call.
         deadline: Duration,
     },
-    /// Starts a Talos service on the node.
+    /// Starts a system service on the node.
     StartService {
         service: RestartableService,
         /// Timeout of the call.

@@ -11,6 +11,8 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+pub use flapping::RECURRENCE_THRESHOLD;
+
 /// Milliseconds on a monotonic clock. The caller chooses the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonotonicTime(pub u64);

@@ -3,8 +3,8 @@
 //! A member is *serving* if a linearizable read through it succeeded. A member is *incapable* if its process is proven
 //! absent, in one of two ways:
 //!
-//! - Its port refuses connections and Talos reports that etcd is not running. The port alone proves nothing: etcd may
-//!   still be replaying its log before it listens, or something on the path may refuse.
+//! - Its port refuses connections and the node reports that etcd is not running. The port alone proves nothing: etcd
+//!   may still be replaying its log before it listens, or something on the path may refuse.
 //! - The member does not respond and its hypervisor reports the VM as stopped. Paused is enough for a step that takes
 //!   nothing down.
 //!

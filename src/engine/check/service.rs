@@ -1,6 +1,6 @@
 //! Guard: no step takes away a working service.
 //!
-//! A reboot takes the node's API server down. On Talos, a kubelet restart also makes the node release the VIP. If
+//! `Platform::disruption` says whether a step takes down the node's API server or makes the node release the VIP. If
 //! either is working, another ready API server must be able to take over. The VIP holder is identified by its
 //! certificate; an unknown holder may be this node.
 

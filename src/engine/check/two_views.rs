@@ -4,7 +4,7 @@
 //! Views are counted by failure domain, because two probes over one network path are one view:
 //!
 //! - defib's probes of the node's processes, except where the cause could be a lost quorum or a certificate.
-//! - What Talos on the node reports about its services and containers. It uses the same network path but still counts,
+//! - What the node reports about its services and containers. It uses the same network path but still counts,
 //!   because it is a response: a broken network can drop it but cannot fabricate it.
 //! - The etcd peers: the node's member is not serving, all others are, and one of them fails to send to a peer, which
 //!   can only be this member. Or their leader receives nothing from it.

@@ -1,6 +1,6 @@
 //! Guard: no maintenance is in progress on the machine or, before defib takes a machine down, anywhere in the cluster.
 //!
-//! A Talos service that is changing state indicates maintenance by an operator, an upgrade or machined itself. So does
+//! A node service that is changing state indicates maintenance by an operator, an upgrade or the node itself. So does
 //! a machine in any stage but *running*, one that Cluster API has paused or is about to replace, a recent boot, and a
 //! recent change to the etcd member list. `vm_undisturbed` checks the hypervisor. A step that only raises the CPU
 //! weight does not touch the guest, so only `vm_undisturbed` applies to it.
@@ -116,7 +116,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     Ok(reason!("no maintenance is under way {place} (defib does not check {probes})", place = scope, probes))
 }
 
-/// Checks that no Talos service on the node is starting or stopping.
+/// Checks that no service on the node is starting or stopping.
 fn check_no_service_transition(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let Ok(reported) = ctx.view.get::<NodeServices>(node) else { return Ok(()) };
     for service in &reported.services {
@@ -149,7 +149,7 @@ fn check_cluster_settled(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     Ok(())
 }
 
-/// Describes a service's transition, including the Talos state name.
+/// Describes a service's transition, including the state name that the node reports.
 fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage {
     let NodeService { id, state_name, .. } = service;
     match service.state {
@@ -160,7 +160,7 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
     }
 }
 
-/// Checks that neither the Talos stage nor Cluster API indicates maintenance on a node. An unknown stage blocks on the
+/// Checks that neither the boot stage nor Cluster API indicates maintenance on a node. An unknown stage blocks on the
 /// target node, unless its VM is frozen.
 fn check_no_maintenance(ctx: &CheckContext<'_>, node: &NodeName, is_frozen: bool) -> Result<(), Blocker> {
     let kind = ProbeKind::BootStage;

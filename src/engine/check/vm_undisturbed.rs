@@ -1,8 +1,8 @@
 //! Component of the `undisturbed` guard: the node's VM is not under maintenance and was not stopped on purpose.
 //!
 //! The check goes by what stopped the VM, never by user name: a host that shuts down also stops its guests as
-//! `root@pam`. Intentional stops are an operator's task, an HA manager request, and a guest shutdown while Talos was
-//! shutting down. A VM that went down with its host, crashed or was killed was not stopped on purpose, unless it is
+//! `root@pam`. Intentional stops are an operator's task, an HA manager request, and a guest shutdown that the node
+//! announced. A VM that went down with its host, crashed or was killed was not stopped on purpose, unless it is
 //! configured not to start on boot. If the host does not report who stopped it, the check blocks, because an operator
 //! may have.
 //!

@@ -178,7 +178,7 @@ impl HarmWatch {
     }
 }
 
-/// Whether Talos or the hypervisor reports that the machine was shut down on request.
+/// Whether the boot stage or the hypervisor shows that the machine was shut down on request.
 pub(super) fn is_taken_down(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let stopped = |vm: &VirtualMachine| vm.state.is_off() && matches!(vm.stopped_by, Some(VmStopInitiator::User(_)));
     view.last_stage(node).is_some_and(BootStage::is_going_down) || view.get::<VirtualMachine>(node).is_ok_and(stopped)

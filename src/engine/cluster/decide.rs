@@ -212,17 +212,17 @@ impl ClusterEngine {
             debouncer.open_since().or(debouncer.pending_since())
         };
         let Some(node_start) = began(node) else { return Vec::new() };
-        let within = |window: Duration| -> Vec<NodeName> {
-            let together = |at: MonotonicTime| at.since(node_start).max(node_start.since(at)) <= window;
-            let others = self.settings.nodes.iter().filter(|peer| *peer != node);
-            others.filter(|peer| began(peer).is_some_and(together)).cloned().collect()
+        let peer_offset = |peer: &NodeName| {
+            if peer == node {
+                return None;
+            }
+            began(peer).map(|at| at.since(node_start).max(node_start.since(at)))
         };
-        let in_long_window = within(SHARED_FAULT_WINDOW);
-        if (in_long_window.len() + 1) * 2 > self.settings.nodes.len() {
-            in_long_window
-        } else {
-            within(CORRELATION_WINDOW)
+        let peers = self.nodes_with_onset_within(SHARED_FAULT_WINDOW, peer_offset).nodes;
+        if self.is_node_majority(peers.len() + 1) {
+            return peers;
         }
+        self.nodes_with_onset_within(CORRELATION_WINDOW, peer_offset).nodes
     }
 
     /// Returns a blocker if the playbook's trigger is not met: its finding is unknown or has not been open long enough.

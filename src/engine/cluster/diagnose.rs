@@ -10,7 +10,7 @@ use crate::incident::{CausalNode, ClusterTopology, FindingGraph, SuspectStep};
 use crate::interface::record::JournalRecord;
 use crate::interface::status;
 use crate::interface::status::SharedFault;
-use crate::observation::{ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::reason::UnknownReason;
 use crate::state::view::ClusterView;
 use crate::time::ClockReading;
@@ -180,17 +180,33 @@ impl ClusterEngine {
             if is_root && key.subject != FindingSubject::Cluster { open.onset(key) } else { None }
         };
         let first = began(root)?;
+        let offset = |node: &NodeName| began(&rule.finding_key(node)).map(|onset| onset.abs_diff(first));
+        let fault = self.nodes_with_onset_within(SHARED_FAULT_WINDOW, offset);
+        if fault.nodes.len() > 1 && self.is_node_majority(fault.nodes.len()) { Some(fault) } else { None }
+    }
+
+    /// Returns the nodes on which a fault began within `window` of a reference time. `onset_offset` returns a node's
+    /// distance from that time, or `None` to exclude the node.
+    pub(super) fn nodes_with_onset_within(
+        &self,
+        window: Duration,
+        onset_offset: impl Fn(&NodeName) -> Option<Duration>,
+    ) -> SharedFault {
         let mut nodes = Vec::new();
         let mut onset_window = Duration::ZERO;
         for node in &self.settings.nodes {
-            let Some(onset) = began(&rule.finding_key(node)) else { continue };
-            let offset = onset.abs_diff(first);
-            if offset <= SHARED_FAULT_WINDOW {
+            if let Some(offset) = onset_offset(node)
+                && offset <= window
+            {
                 nodes.push(node.clone());
                 onset_window = onset_window.max(offset);
             }
         }
-        let is_majority = nodes.len() > 1 && nodes.len() * 2 > self.settings.nodes.len();
-        if is_majority { Some(SharedFault { nodes, onset_window }) } else { None }
+        SharedFault { nodes, onset_window }
+    }
+
+    /// Whether `count` nodes are more than half of the configured nodes.
+    pub(super) fn is_node_majority(&self, count: usize) -> bool {
+        count * 2 > self.settings.nodes.len()
     }
 }

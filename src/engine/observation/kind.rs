@@ -319,7 +319,7 @@ pub enum ProbeData {
     HypervisorHost(Box<HypervisorHost>),
     /// The virtual machine of a node.
     HypervisorVm(Box<VirtualMachine>),
-    /// The result of [`ProbeKind::BootStage`]: the Talos stage, such as `running` or `upgrading`.
+    /// The result of [`ProbeKind::BootStage`]: the boot stage, such as `running` or `upgrading`.
     BootStage(BootStage),
     /// Of [`ProbeKind::ClusterApi`].
     ClusterApi(ClusterApiState),

@@ -72,7 +72,7 @@ impl RunEffect {
     }
 }
 
-/// A service restart with an unknown outcome. Talos may have left the service stopped.
+/// A service restart with an unknown outcome. The service may still be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnconfirmedRestart {
     pub service: RestartableService,

@@ -69,6 +69,11 @@ impl<'a> ProbeLookup<'a> {
         }
     }
 
+    /// Whether the target refused the connection.
+    pub(crate) fn is_refused(self) -> bool {
+        self.failure() == Some(&ProbeFailure::Refused)
+    }
+
     /// Whether the probe was proxied through the machine's Talos API. Talos waits for the proxied server, so a timeout
     /// does not mean that Talos itself hangs.
     pub fn is_via_talos(self) -> bool {

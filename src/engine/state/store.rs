@@ -39,7 +39,7 @@ pub struct ObservationStore {
     /// The last known Cluster API state of each node, and when it was reported.
     cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
     pub(crate) changes: ChangeTracker,
-    /// The last known Talos stage of each machine. A machine that is off cannot report how it shut down.
+    /// The last known boot stage of each machine. A machine that is off cannot report how it shut down.
     pub(crate) stages: BTreeMap<NodeName, BootStage>,
     /// The last known VM IDs. An operator needs them when the hypervisor does not respond.
     pub(crate) vm_ids: BTreeMap<NodeName, u64>,

@@ -71,8 +71,8 @@ impl FlapTracker {
     }
 }
 
-/// A finding that has closed this often within [`RECURRENCE_WINDOW`] is recurring.
-const RECURRENCE_THRESHOLD: usize = 3;
+/// A finding that has closed this often within `RECURRENCE_WINDOW` is recurring.
+pub const RECURRENCE_THRESHOLD: usize = 3;
 /// Longer than two back-offs and a reboot in between.
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(30 * 60);
 

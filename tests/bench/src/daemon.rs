@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use defib_engine::time::RECURRENCE_THRESHOLD;
 use defib_journal::JournalReader;
 use defib_journal::body::{ConditionChange, FindingBody, RecordBody};
 use defib_lab::Lab;
@@ -26,8 +27,6 @@ const EXIT_DEADLINE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of recent records read at once. A round writes about ten.
 const MAX_ROWS: usize = 1_000;
-/// A finding that opens this often may stay open in between.
-const FLAPPING_THRESHOLD: usize = 3;
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> i64 {
@@ -184,7 +183,7 @@ impl FindingReader {
                 RecordBody::Finding(FindingBody { finding: name, scope, change, flapping: passes, .. }) => {
                     let count = self.raise_counts.entry((name.clone(), scope.clone())).or_default();
                     *count += usize::from(change == ConditionChange::Raised);
-                    self.is_flapping |= passes || *count >= FLAPPING_THRESHOLD;
+                    self.is_flapping |= passes || *count >= RECURRENCE_THRESHOLD;
                     FindingEvent { at_ms: row.at_ms, name, scope, raised: change == ConditionChange::Raised }
                 }
                 _ => continue,

@@ -58,7 +58,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
 }
 
-/// Whether Talos is preparing this node's etcd while all other nodes are voters. A listed learner is then left over
+/// Whether this node's etcd service is preparing while all other nodes are voters. A listed learner is then left over
 /// from this node's earlier attempt, and etcd rejects a second member at its address.
 fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let etcd = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);

@@ -1,6 +1,6 @@
 //! A member whose process is proven absent by its machine. A refused connection alone proves nothing, because a
-//! firewall may refuse it. Without Talos, a second signal is required: its API server or its peers cannot reach it
-//! either.
+//! firewall may refuse it. Without the node's service list, a second signal is required: its API server or its peers
+//! cannot reach it either.
 
 use super::voter_state::{inferred_absent, port_refused_reason};
 use crate::diagnosis::kubeadm_steps::{END_BACK_OFF, ETCD_LOG, KUBELET_LOG};

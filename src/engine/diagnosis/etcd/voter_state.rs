@@ -105,13 +105,12 @@ pub(crate) fn is_waiting(view: &ClusterView<'_>, node: &NodeName) -> bool {
 
 /// Like [`is_waiting`], but only on a machine that is not frozen.
 pub(crate) fn is_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let talos = view.lookup_node(node, ProbeKind::NodeServices);
+    let services = view.lookup_node(node, ProbeKind::NodeServices);
     let api = view.lookup_node(node, ProbeKind::Apiserver);
-    is_waiting(view, node)
-        && (talos.is_alive() || api.is_alive() || refuses_connection(view, node, ProbeKind::Apiserver))
+    is_waiting(view, node) && (services.is_alive() || api.is_alive() || api.is_refused())
 }
 
-/// Returns evidence from Talos or the hypervisor that no etcd process runs on this node.
+/// Returns evidence from the node's service list or the hypervisor that no etcd process runs on this node.
 pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     let service = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     if let Some(etcd) = service
@@ -125,10 +124,10 @@ pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<S
     }
 }
 
-/// Like [`proven_absent`] for when Talos reports nothing. Needs two weak signals: the port refuses connections, and a
-/// second signal that a firewall on this port would not cause.
+/// Like [`proven_absent`] for a node without a service list. Needs two weak signals: the port refuses connections,
+/// and a second signal that a firewall on this port would not cause.
 pub(crate) fn inferred_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    if !refuses_connection(view, node, ProbeKind::EtcdStatus) || view.get::<NodeServices>(node).is_ok() {
+    if !view.lookup_node(node, ProbeKind::EtcdStatus).is_refused() || view.get::<NodeServices>(node).is_ok() {
         return None;
     }
     match absence_seen_by_others(view, node) {
@@ -144,7 +143,7 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
     }
     // k3s runs etcd and the API server in one process, so both exit together.
     let leaderless = |peer| view.get::<EtcdStatus>(peer).is_ok_and(|status| status.leader == 0);
-    if refuses_connection(view, node, ProbeKind::Apiserver) && view.nodes().iter().any(leaderless) {
+    if view.lookup_node(node, ProbeKind::Apiserver).is_refused() && view.nodes().iter().any(leaderless) {
         return Some("its port and its API server's are closed, and the others have no leader".to_owned());
     }
     view.leader_without_traffic_from(node)
@@ -163,7 +162,7 @@ fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
                 .is_ok_and(|list| list.members.iter().filter(|member| !member.learner).count() >= view.nodes().len())
     };
     let is_member = || view.store.member_liveness.get(node).has_served || view.nodes().iter().any(lists_every_node);
-    refuses_connection(view, node, ProbeKind::Apiserver) && is_member() && !vip_works_anyway
+    view.lookup_node(node, ProbeKind::Apiserver).is_refused() && is_member() && !vip_works_anyway
 }
 
 /// Whether only defib cannot reach the member. It may still serve others behind a broken network or a firewall.
@@ -175,10 +174,6 @@ pub(crate) fn may_serve_others(view: &ClusterView<'_>, node: &NodeName) -> bool 
         }
         _ => false,
     }
-}
-
-fn refuses_connection(view: &ClusterView<'_>, node: &NodeName, kind: ProbeKind) -> bool {
-    view.lookup_node(node, kind).failure() == Some(&ProbeFailure::Refused)
 }
 
 /// Explains why a refused connection leaves the member's state unknown.
@@ -193,9 +188,9 @@ pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> Un
     }
 }
 
-/// Whether both the Talos and API server ports refuse connections, which a firewall on etcd's port would not cause.
+/// Whether the node API and the API server refuse connections, which a firewall on etcd's port would not cause.
 pub(crate) fn refuses_all_ports(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    [ProbeKind::NodeServices, ProbeKind::Apiserver].into_iter().all(|kind| refuses_connection(view, node, kind))
+    [ProbeKind::NodeServices, ProbeKind::Apiserver].into_iter().all(|kind| view.lookup_node(node, kind).is_refused())
 }
 
 fn machine_responds(view: &ClusterView<'_>, node: &NodeName) -> bool {

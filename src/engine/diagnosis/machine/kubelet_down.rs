@@ -1,4 +1,4 @@
-//! Talos reports that the kubelet does not run.
+//! The node reports that the kubelet does not run.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};

@@ -1,6 +1,7 @@
 //! defib's connection ended during its own restart of a kubelet, and Talos left the kubelet stopped.
 //!
-//! `kubelet-down` reports the same a little sooner, without the reason. [`crate::playbook::repair`] starts the kubelet again.
+//! `kubelet-down` reports the same a little sooner, without the reason. [`crate::playbook::repair`] starts the kubelet
+//! again.
 
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
 }
 
-/// Returns the restart that left this node's service stopped, with the service's Talos state. `None` if the service is
+/// Returns the restart that left this node's service stopped, with the service's state name. `None` if the service is
 /// running, starting or stopping, or has run since and was stopped by someone else.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! The kubelet runs, but fails Talos's health check. Uses the timing of `runtime-unhealthy`, for the same reason.
+//! The kubelet runs, but fails its health check. Uses the timing of `runtime-unhealthy`, for the same reason.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};

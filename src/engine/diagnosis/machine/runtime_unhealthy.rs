@@ -1,4 +1,4 @@
-//! The container runtime does not run, or Talos's own check of it fails: no pod can start or stop.
+//! The container runtime does not run, or its health check fails: no pod can start or stop.
 //!
 //! Talos calls it `cri`; `containerd` is the runtime of its own services. A fault of either is enough. Source: incident
 //! A, in which the containerd of starved machines failed its health checks.
@@ -62,7 +62,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
 }
 
-/// Returns the container runtime that Talos reports as stopped or unhealthy.
+/// Returns the container runtime that the node reports as stopped or unhealthy.
 pub(super) fn find_unhealthy_runtime(services: &NodeServices) -> Option<&NodeService> {
     services.runtimes().find(|service| !service.is_running() || service.healthy == Some(false))
 }

@@ -68,7 +68,7 @@ pub(crate) fn recent_moves(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
 }
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    if view.load_balancer_port().is_some() {
+    if view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
     let moves = recent_moves(view).len();

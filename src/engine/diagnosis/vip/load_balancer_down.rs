@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(10);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    if view.load_balancer_port().is_none() {
+    if !view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
     let windows = &view.store.windows;

@@ -8,7 +8,7 @@
 use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -38,11 +38,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    if view.load_balancer_port().is_some() {
+    if view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
     let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if lookup.failure() == Some(&ProbeFailure::Refused) {
+    if lookup.is_refused() {
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
         return match (view.closed_vip_holder(), view.nodes().iter().find(is_ready)) {
             (Some(holder), Some(ready_node)) if !is_ready(&holder) => RuleVerdict::raised(format!(

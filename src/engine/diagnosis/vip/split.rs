@@ -74,7 +74,7 @@ pub(crate) static CHANGE_WINDOW: Threshold = Threshold {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    if view.load_balancer_port().is_some() {
+    if view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
     let window = view.threshold_duration(&CHANGE_WINDOW);

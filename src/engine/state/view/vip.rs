@@ -20,7 +20,12 @@ pub struct UnexpectedVipServer {
 }
 
 impl<'a> ClusterView<'a> {
-    /// The port of the control plane endpoint, if the endpoint is a load balancer. Then no node counts as its holder.
+    /// Whether the control plane endpoint is a load balancer. Then no node counts as its holder.
+    pub(crate) fn has_load_balancer(&self) -> bool {
+        self.load_balancer_port().is_some()
+    }
+
+    /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub fn load_balancer_port(&self) -> Option<u16> {
         match self.store.latest(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
             ProbePath::LoadBalancer(port) => Some(port),
@@ -48,14 +53,14 @@ impl<'a> ClusterView<'a> {
     /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
     /// the only node that refuses connections as the VIP does.
     pub(crate) fn closed_vip_holder(&self) -> Option<&'a NodeName> {
-        if self.load_balancer_port().is_some() {
+        if self.has_load_balancer() {
             return None;
         }
         if self.settings.enabled_probes.contains(&ProbeKind::MachineIdentity) {
             return self.vip_holder_from_talos();
         }
         let vip = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
-        if vip.failure() != Some(&ProbeFailure::Refused) {
+        if !vip.is_refused() {
             return None;
         }
         self.only_node_where(|node| self.apiserver_refuses(node))
@@ -63,7 +68,7 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a node refuses connections to its API server's port.
     fn apiserver_refuses(&self, node: &NodeName) -> bool {
-        self.lookup_node(node, ProbeKind::Apiserver).failure() == Some(&ProbeFailure::Refused)
+        self.lookup_node(node, ProbeKind::Apiserver).is_refused()
     }
 
     /// Returns the node that satisfies `predicate`; `None` if none or several do.
@@ -77,7 +82,7 @@ impl<'a> ClusterView<'a> {
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
         match self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).facts() {
             Some(_) => self.store.windows.vip_holder(),
-            None if self.load_balancer_port().is_some() => None,
+            None if self.has_load_balancer() => None,
             None => self.vip_holder_from_talos(),
         }
     }
@@ -96,7 +101,7 @@ impl<'a> ClusterView<'a> {
         let cluster_node = |description: String| Some(UnexpectedVipServer { is_cluster_node: true, description });
         let foreign = |description: String| Some(UnexpectedVipServer { is_cluster_node: false, description });
         match lookup.failure() {
-            Some(failure @ (ProbeFailure::Refused | ProbeFailure::Reset)) if self.load_balancer_port().is_some() => {
+            Some(failure @ (ProbeFailure::Refused | ProbeFailure::Reset)) if self.has_load_balancer() => {
                 cluster_node(format!("the load balancer's host answers, but forwards nothing: {failure}"))
             }
             Some(ProbeFailure::Refused) => {
