@@ -195,7 +195,8 @@ fuzz: setup ## hand in bad input, led by what it reaches in the code (TARGET=rec
 	  --sanitizer none any target/fuzz/corpus/$(TARGET) -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=1024 -timeout=20 -artifact_prefix=target/fuzz/
 
 MUTANTS_VERSION := 27.1.0
-MUTATED = --package defib-engine --file 'src/engine/check/*.rs' --file src/engine/safety/ledger.rs $(if $(ONLY),--re '$(ONLY)') \
+MUTATED = --package defib-engine --file 'src/engine/check/*.rs' --file src/engine/safety/ledger.rs \
+  --file src/engine/safety/ledger/budget.rs $(if $(ONLY),--re '$(ONLY)') \
   --output target/mutants --baseline skip --timeout 120 --cargo-arg=--locked
 mutants: setup ## change the checks and the ledger one operator at a time, and see which change no test notices: hours (ONLY=not_isolated: a part)
 	@test -x "$(TOOLS)/bin/cargo-mutants" || { echo "== installing cargo-mutants $(MUTANTS_VERSION) once into $(TOOLS)"; \

@@ -46,16 +46,16 @@ const MENTIONS: [&str; 6] = [
 
 /// Sample values for uppercase words and for names in braces. `@` stands for an address.
 const SAMPLE_VALUES: [(&str, &str); 10] = [
-    ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {own} {list}"),
+    ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {source_address} {node_list}"),
     ("https://127.0.0.1:6443", "'{server}' {server}"),
     ("101", "VMID {vm} {id}"),
-    ("2048", "MIB {DEFIB_UNITS} {before} {units}"),
+    ("2048", "MIB {DEFIB_CPU_UNITS} {before} {units}"),
     ("4", "CORES"),
     ("2Gi", "SIZE"),
     ("8e9e05c52164694d", "ID"),
     ("cp1", "GOOD BAD {node} {} {pool}"),
     ("kubelet", "{service}"),
-    ("", "{unchecked}"),
+    ("", "{hash_check_flag}"),
 ];
 
 /// Returns each command line once, with one of its origins.
@@ -91,7 +91,7 @@ pub(crate) fn all_commands() -> BTreeMap<String, String> {
         let name = file.strip_prefix(root).unwrap().display().to_string();
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let texts = match file.extension().and_then(|end| end.to_str()) {
-            Some("rs") if !name.contains("tests") && !name.ends_with("without_talos.rs") => extract_from_source(&text),
+            Some("rs") if !name.contains("tests") && !name.ends_with("kubeadm_steps.rs") => extract_from_source(&text),
             // The reference is generated from the rules.
             Some("md") if !name.starts_with("docs/reference") => extract_from_document(&text),
             _ => Vec::new(),

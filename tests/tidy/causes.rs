@@ -3,7 +3,9 @@
 
 use std::fmt::Write;
 
-use defib_engine::diagnosis::map::{self, COMPONENTS, CausalLink, DependencyKind, FaultScope, LINK_OVERRIDES};
+use defib_engine::diagnosis::map::{
+    self, COMPONENTS, CausalLink, DependencyKind, FailureMode, FaultScope, LINK_OVERRIDES,
+};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 
 pub(crate) fn write_causes(page: &mut String) {
@@ -25,7 +27,7 @@ pub(crate) fn write_causes(page: &mut String) {
         };
         let findings = all_rules().filter(|rule| rule.component == row.component);
         let findings = Vec::from_iter(
-            findings.map(|rule| format!("{} ({})", rule.name, format!("{:?}", rule.failure_mode).to_lowercase())),
+            findings.map(|rule| format!("{} ({})", rule.name, describe_failure_mode(rule.failure_mode))),
         );
         let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), findings.join(", "));
     }
@@ -63,6 +65,19 @@ fn all_rules() -> impl Iterator<Item = &'static DiagnosisRule> {
 
 fn join_names(rules: impl Iterator<Item = &'static DiagnosisRule>) -> String {
     Vec::from_iter(rules.map(|rule| rule.name)).join(", ")
+}
+
+fn describe_failure_mode(mode: FailureMode) -> &'static str {
+    match mode {
+        FailureMode::Invalid => "wrong",
+        FailureMode::Unavailable => "away",
+        FailureMode::Exited => "dead",
+        FailureMode::Unresponsive => "silent",
+        FailureMode::Exhausted => "short",
+        FailureMode::Slow => "slow",
+        FailureMode::SymptomOnly => "aside",
+        FailureMode::Standalone => "apart",
+    }
 }
 
 fn describe_link(link: CausalLink) -> &'static str {

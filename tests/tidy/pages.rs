@@ -33,8 +33,8 @@ fn every_path_in_the_docs_exists() -> Result<(), String> {
             }
         }
     }
-    assert!(found > 50, "only {found} names were found");
-    assert!(missing.is_empty(), "these are named and not there:\n{}", missing.join("\n"));
+    assert!(found > 50, "only {found} paths were found");
+    assert!(missing.is_empty(), "these paths do not exist:\n{}", missing.join("\n"));
     assert_eq!(mentioned_paths("`src/a.rs` src/b.rs `src/<x>.rs` `tests/*.txt`").collect::<Vec<_>>(), ["src/a.rs"]);
     Ok(())
 }

@@ -121,77 +121,87 @@ fn write_playbooks(page: &mut String, shipped: &[Playbook]) {
     page.push_str("\ndefib has these playbooks built in. If several could run, defib takes the first one in this order.\n\n- A playbook makes at most one change. Saving logs (`collect-evidence`) is not a change.\n- It runs by itself only if you allow it under `arm` or `arm-unproven`: see [which key](../configuration.md#what-to-allow-first). One thing needs no permission: if a kubelet restart by defib was cut off, defib starts that kubelet again.\n- To write your own, copy one with `defib playbook show NAME > mine/NAME.yaml`, and check it with `defib playbook lint mine/`. Set `playbooks: mine` in `defib.yaml`. A playbook with the name of a built-in one replaces it. `defib playbook schema` prints a JSON Schema for editors.\n- `on-failure` names the playbook that defib tries next. You must allow that one, too.\n- Try your playbooks on a simulated cluster first: `defib rehearse back-off --playbooks mine`.\n");
     write_actions(page);
     for playbook in shipped {
-        let Playbook {
-            name,
-            trigger: when,
-            requirements: require,
-            limits,
-            veto_window: veto,
-            steps,
-            verify,
-            on_failure,
-            proof,
-            source: _,
-            repairs: _,
-        } = playbook;
-        let _ = write!(page, "\n## {name}\n\n");
-        let text = defib_config::playbook::BUILTIN_PLAYBOOKS
-            .iter()
-            .find(|(shipped, _)| shipped == name)
-            .map_or("", |(_, text)| text);
-        for line in text.lines().map_while(|line| line.strip_prefix('#')) {
-            let _ = writeln!(page, "{}", line.trim_start());
-        }
-        page.push('\n');
-        write_bullet(page, "proof", &proof.to_string());
-        write_bullet(page, "class", &playbook.class().to_string());
-        write_bullet(page, "when", &format!("{} has been open for {}", when.finding.name, format_time(when.open_for)));
-        let required = require.iter().map(|requirement| {
-            requirement.duration.map_or_else(
-                || requirement.check.name.to_owned(),
-                |duration| format!("{}: {}", requirement.check.name, format_time(duration)),
-            )
-        });
-        write_bullet(page, "requires", &format_list(required));
-        if playbook.is_read_only() {
-            write_bullet(page, "steps", &format_list(steps.iter().map(Action::to_string)));
-            write_bullet(page, "limits", "once on a node while the finding is open");
-            continue;
-        }
-        write_bullet(
-            page,
-            "limits",
-            &format!("{}, cooldown of the node {}", format_windows(limits), format_time(limits.cooldown)),
-        );
-        write_bullet(
-            page,
-            "starts",
-            &if veto.is_zero() {
-                "at once".to_owned()
-            } else {
-                format!("{} after defib announced it; `defib pause` stops it", format_time(*veto))
-            },
-        );
-        write_bullet(
-            page,
-            "steps",
-            &format_list(
-                steps.iter().map(|step| format!("{step} ({}, within {})", step.class(), format_time(step.deadline()))),
-            ),
-        );
-        let success = format!(
-            "{} closes within {} after the action, and stays closed for {}",
-            verify.cleared.iter().map(|rule| rule.name).collect::<Vec<_>>().join(", "),
-            format_time(verify.within),
-            format_time(verify.steady_for)
-        );
-        write_bullet(page, "successful if", &success);
-        let is_escalation = shipped.iter().any(|candidate| candidate.on_failure.as_deref() == Some(name.as_str()));
-        write_bullet(
-            page,
-            "on failure",
-            &describe_on_failure(on_failure.as_deref(), is_escalation, playbook.is_manual_only()),
-        );
+        write_playbook(page, playbook, shipped);
+    }
+}
+
+fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) {
+    let Playbook {
+        name,
+        trigger,
+        requirements,
+        limits,
+        veto_window,
+        steps,
+        verify,
+        on_failure,
+        proof,
+        source: _,
+        repairs: _,
+    } = playbook;
+    let _ = write!(page, "\n## {name}\n\n");
+    write_header_comment(page, name);
+    page.push('\n');
+    write_bullet(page, "proof", &proof.to_string());
+    write_bullet(page, "class", &playbook.class().to_string());
+    let condition = format!("{} has been open for {}", trigger.finding.name, format_time(trigger.open_for));
+    write_bullet(page, "when", &condition);
+    let required = requirements.iter().map(|requirement| {
+        requirement.duration.map_or_else(
+            || requirement.check.name.to_owned(),
+            |duration| format!("{}: {}", requirement.check.name, format_time(duration)),
+        )
+    });
+    write_bullet(page, "requires", &format_list(required));
+    if playbook.is_read_only() {
+        write_bullet(page, "steps", &format_list(steps.iter().map(Action::to_string)));
+        write_bullet(page, "limits", "once on a node while the finding is open");
+        return;
+    }
+    write_bullet(
+        page,
+        "limits",
+        &format!("{}, cooldown of the node {}", format_windows(limits), format_time(limits.cooldown)),
+    );
+    write_bullet(
+        page,
+        "starts",
+        &if veto_window.is_zero() {
+            "at once".to_owned()
+        } else {
+            format!("{} after defib announced it; `defib pause` stops it", format_time(*veto_window))
+        },
+    );
+    write_bullet(
+        page,
+        "steps",
+        &format_list(
+            steps.iter().map(|step| format!("{step} ({}, within {})", step.class(), format_time(step.deadline()))),
+        ),
+    );
+    let success = format!(
+        "{} closes within {} after the action, and stays closed for {}",
+        verify.cleared.iter().map(|rule| rule.name).collect::<Vec<_>>().join(", "),
+        format_time(verify.within),
+        format_time(verify.steady_for)
+    );
+    write_bullet(page, "successful if", &success);
+    let is_escalation = shipped.iter().any(|candidate| candidate.on_failure.as_deref() == Some(name.as_str()));
+    write_bullet(
+        page,
+        "on failure",
+        &describe_on_failure(on_failure.as_deref(), is_escalation, playbook.is_manual_only()),
+    );
+}
+
+/// Writes the comment with which a built-in playbook starts.
+fn write_header_comment(page: &mut String, name: &str) {
+    let text = defib_config::playbook::BUILTIN_PLAYBOOKS
+        .iter()
+        .find(|(shipped, _)| *shipped == name)
+        .map_or("", |(_, text)| text);
+    for line in text.lines().map_while(|line| line.strip_prefix('#')) {
+        let _ = writeln!(page, "{}", line.trim_start());
     }
 }
 

@@ -2,25 +2,12 @@
 //!
 //! Sources are formatted, so a function ends at the brace with the same indentation as its first line.
 
-use super::walls::SourceFile;
+use super::architecture::SourceFile;
 
 /// rustfmt keeps code within this, and leaves comments as they are.
 pub(crate) const MAX_COLUMNS: usize = 120;
 /// More than a reader sees at once.
 const MAX_FUNCTION_LINES: usize = 70;
-
-/// Functions that are longer, each with its file. The list may only shrink.
-const KNOWN_LONG_FUNCTIONS: &[(&str, &str)] = &[
-    ("src/presentation/api/state.rs", "state"),
-    ("src/defib/daemon.rs", "round"),
-    ("src/defib/daemon/rehearsal.rs", "rehearse"),
-    ("src/engine/check/quorum.rs", "judge"),
-    ("src/engine/cluster/recover.rs", "advance"),
-    ("src/simulator/world.rs", "perform"),
-    ("tests/scenarios/src/runner.rs", "new"),
-    ("tests/scenarios/src/node.rs", "facts"),
-    ("tests/scenarios/src/node.rs", "set"),
-];
 
 /// Returns the lines that are too wide. Exempts code lines with a string literal and table rows, which cannot be
 /// wrapped.
@@ -45,23 +32,17 @@ fn find_wide_lines(sources: &[SourceFile]) -> Vec<String> {
     wide
 }
 
-/// Returns the functions that are too long, and stale entries of [`KNOWN_LONG_FUNCTIONS`].
-fn find_long_functions(sources: &[SourceFile], known: &[(&str, &str)]) -> Vec<String> {
+/// Returns the functions that are too long.
+fn find_long_functions(sources: &[SourceFile]) -> Vec<String> {
     let mut long = Vec::new();
     for source in sources {
-        let too_long = function_lengths(&source.text).into_iter().filter(|(_, lines)| *lines > MAX_FUNCTION_LINES);
-        long.extend(too_long.map(|(name, lines)| (source.path.as_str(), name, lines)));
+        for (name, lines) in function_lengths(&source.text) {
+            if lines > MAX_FUNCTION_LINES {
+                long.push(format!("{}: {name} has {lines} lines, {MAX_FUNCTION_LINES} are allowed", source.path));
+            }
+        }
     }
-    let is_known = |path: &str, name: &str| known.contains(&(path, name));
-    let new = long.iter().filter(|(path, name, _)| !is_known(path, name));
-    let new =
-        new.map(|(path, name, lines)| format!("{path}: {name} has {lines} lines, {MAX_FUNCTION_LINES} are allowed"));
-    let stale = known
-        .iter()
-        .filter(|(path, name)| !long.iter().any(|(long_path, long_name, _)| (long_path, long_name) == (path, name)));
-    let stale =
-        stale.map(|(path, name)| format!("{path}: {name} is short now: take it out of LONG in tests/tidy/shape.rs"));
-    new.chain(stale).collect()
+    long
 }
 
 /// Returns every function with its length in lines.
@@ -90,7 +71,7 @@ fn every_line_and_every_function_is_short() -> Result<(), String> {
     let sources = super::read_sources()?;
     let wide = find_wide_lines(&sources);
     assert!(wide.is_empty(), "{}", wide.join("\n"));
-    let problems = find_long_functions(&sources, KNOWN_LONG_FUNCTIONS);
+    let problems = find_long_functions(&sources);
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     Ok(())
 }
@@ -114,8 +95,6 @@ fn detects_wide_lines_and_long_functions() {
     };
     assert_eq!(function_lengths(&function(MAX_FUNCTION_LINES)), [("x", MAX_FUNCTION_LINES)]);
     assert_eq!(function_lengths("fn one() {}\nfn two(\n);\n"), [("one", 1), ("two", 2)]);
-    assert!(find_long_functions(&source_of(function(MAX_FUNCTION_LINES)), &[]).is_empty());
-    assert_eq!(find_long_functions(&source_of(function(MAX_FUNCTION_LINES + 1)), &[]).len(), 1);
-    assert!(find_long_functions(&source_of(function(MAX_FUNCTION_LINES + 1)), &[("src/x.rs", "x")]).is_empty());
-    assert_eq!(find_long_functions(&source_of(function(MAX_FUNCTION_LINES)), &[("src/x.rs", "x")]).len(), 1);
+    assert!(find_long_functions(&source_of(function(MAX_FUNCTION_LINES))).is_empty());
+    assert_eq!(find_long_functions(&source_of(function(MAX_FUNCTION_LINES + 1))).len(), 1);
 }

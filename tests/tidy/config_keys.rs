@@ -80,7 +80,7 @@ fn describe_value(node: &Value) -> String {
 fn every_key_has_its_row() -> Result<(), String> {
     let page = regenerate_page(&format!("before {BEGIN_MARKER}stale{END_MARKER} behind"))?;
     assert!(page.starts_with("before ") && page.ends_with(" behind") && !page.contains("stale"), "{page}");
-    // Each key has one description in the schema, however deep it stands.
+    // Each key has one description in the schema, at any depth.
     let keys = defib_config::config_schema()["properties"].to_string().matches("\"description\":").count();
     assert_eq!(page.lines().filter(|line| line.starts_with("| `")).count(), keys, "{page}");
     assert!(self::regenerate_page("no marks").is_err());

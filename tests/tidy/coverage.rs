@@ -53,10 +53,10 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
     let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check: &&SafetyCheck| check.name).chain(["when"]);
     for check in checks {
         if MANUAL_ONLY_CHECKS.contains(&check) {
-            require(format!("check {check} that holds"), REPLY_INDENTS[1], vec![format!(" ({check})")]);
+            require(format!("check {check} that blocks"), REPLY_INDENTS[1], vec![format!(" ({check})")]);
             continue;
         }
-        require(format!("check {check} that holds"), " hold     ", vec![format!(": {check}: ")]);
+        require(format!("check {check} that blocks"), " hold     ", vec![format!(": {check}: ")]);
     }
     for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
@@ -65,19 +65,23 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
         require(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
         if playbook.is_manual_only() {
             let blocked = ["cp1", "cp2", "cp3"].map(|node| format!("{name} {node} held for "));
-            require(format!("playbook {name} that is held"), REPLY_INDENTS[0], blocked.to_vec());
+            require(format!("playbook {name} that is blocked"), REPLY_INDENTS[0], blocked.to_vec());
         } else {
-            require(format!("playbook {name} that is held"), " hold     ", vec![format!("{name} ")]);
+            require(format!("playbook {name} that is blocked"), " hold     ", vec![format!("{name} ")]);
         }
         if let Some(next) = &playbook.on_failure {
-            require(format!("the level from {name} to {next}"), " run      R-", vec![format!("; next level: {next}")]);
+            require(
+                format!("the escalation from {name} to {next}"),
+                " run      R-",
+                vec![format!("; next level: {next}")],
+            );
         }
     }
     for form in ACTION_SPECS {
         require(format!("action {}", form.name), " start    ", vec![format!(" {} ", form.name)]);
     }
     for (name, phrase) in UNBLOCK_PHRASES {
-        require(format!("a hold that lifts {name}"), " hold     ", vec![phrase.to_owned()]);
+        require(format!("a blocker that ends {name}"), " hold     ", vec![phrase.to_owned()]);
     }
     for end in RUN_RESULTS {
         require(format!("a run that is{end}"), " run      R-", vec![end.to_owned()]);
