@@ -9,13 +9,12 @@ use defib_formats::pem::PemBlock;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use x509_parser::asn1_rs::{Any, FromDer, Oid, Tag};
 
-use crate::certificate::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, public_key, read_element, read_tagged};
+use crate::certificate::public_key;
 
 /// At most this many keys of one file are tried.
 const KEYS_MAX: usize = 16;
-
-const CURVE_TAG: u8 = 0xa0;
 
 /// Why there is no usable certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,54 +76,57 @@ fn parse_key(block: PemBlock) -> Result<PrivateKeyDer<'static>, KeyPairError> {
     PrivateKeyDer::try_from(block.content).map_err(|_| KeyPairError::Unsupported("a key of no known form".to_owned()))
 }
 
-/// Names of algorithms and curves, by the content bytes of their object identifiers.
-const KEY_TYPES: [(&[u8], &str); 12] = [
-    (&[0x2b, 0x81, 0x04, 0x00, 0x23], "a P-521 key"),
-    (&[0x2b, 0x81, 0x04, 0x00, 0x21], "a P-224 key"),
-    (&[0x2b, 0x81, 0x04, 0x00, 0x0a], "a secp256k1 key"),
-    (&[0x2b, 0x24, 0x03, 0x03, 0x02, 0x08, 0x01, 0x01, 0x07], "a Brainpool key"),
-    (&[0x2b, 0x24, 0x03, 0x03, 0x02, 0x08, 0x01, 0x01, 0x0b], "a Brainpool key"),
-    (&[0x2b, 0x24, 0x03, 0x03, 0x02, 0x08, 0x01, 0x01, 0x0d], "a Brainpool key"),
-    (&[0x2b, 0x65, 0x71], "an Ed448 key"),
-    (&[0x2b, 0x65, 0x6e], "an X25519 key, which cannot sign"),
-    (&[0x2a, 0x86, 0x48, 0xce, 0x38, 0x04, 0x01], "a DSA key"),
-    (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x0a], "an RSA-PSS key"),
-    (&[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01], "a key on a curve of its own"),
+/// Names of algorithms and curves, by their object identifiers.
+const KEY_TYPES: [(&str, &str); 12] = [
+    ("1.3.132.0.35", "a P-521 key"),
+    ("1.3.132.0.33", "a P-224 key"),
+    ("1.3.132.0.10", "a secp256k1 key"),
+    ("1.3.36.3.3.2.8.1.1.7", "a Brainpool key"),
+    ("1.3.36.3.3.2.8.1.1.11", "a Brainpool key"),
+    ("1.3.36.3.3.2.8.1.1.13", "a Brainpool key"),
+    ("1.3.101.113", "an Ed448 key"),
+    ("1.3.101.110", "an X25519 key, which cannot sign"),
+    ("1.2.840.10040.4.1", "a DSA key"),
+    ("1.2.840.113549.1.1.10", "an RSA-PSS key"),
+    ("1.2.840.10045.2.1", "a key on a curve of its own"),
     (RSA_OID, "an RSA key"),
 ];
 
-const RSA_OID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
+const RSA_OID: &str = "1.2.840.113549.1.1.1";
 
 /// Describes the type of a DER key, with its indefinite article.
 fn describe_key(der: &[u8]) -> String {
-    let describe_rsa = |modulus: &[u8]| {
-        let modulus = modulus.strip_prefix(&[0]).unwrap_or(modulus);
-        format!("an RSA key of {} bits", modulus.len() * 8)
+    let (identifiers, inner_key) = match sequence_fields(der).as_slice() {
+        // PKCS#8: the algorithm, then the curve, if any.
+        [_, algorithm, key, ..] if algorithm.tag() == Tag::Sequence => (object_identifiers(algorithm), key.data),
+        // SEC1: only the curve.
+        [_, key, curve, ..] if key.tag() == Tag::OctetString => (object_identifiers(curve), der),
+        // PKCS#1 is always RSA.
+        _ => (Vec::new(), der),
     };
-    let rsa_modulus =
-        |der: &[u8]| Some(read_tagged(read_tagged(read_tagged(der, SEQUENCE)?.0, INTEGER)?.1, INTEGER)?.0.to_vec());
-    if let Some(modulus) = rsa_modulus(der) {
-        return describe_rsa(&modulus);
-    }
-    let (algorithm, curve, inner) = parse_key_identifiers(der).unwrap_or_default();
-    if let Some(modulus) = rsa_modulus(inner)
-        && algorithm == RSA_OID
+    if identifiers.first().is_none_or(|algorithm| algorithm == RSA_OID)
+        && let Some(modulus) = sequence_fields(inner_key).get(1).filter(|field| field.tag() == Tag::Integer)
     {
-        return describe_rsa(&modulus);
+        let modulus = modulus.data.strip_prefix(&[0]).unwrap_or(modulus.data);
+        return format!("an RSA key of {} bits", modulus.len() * 8);
     }
-    let name_of = |oid: &[u8]| KEY_TYPES.iter().find(|(identifier, _)| *identifier == oid).map(|(_, kind)| *kind);
-    name_of(curve).or_else(|| name_of(algorithm)).unwrap_or("a key of an unknown kind").to_owned()
+    let known = identifiers.iter().rev().find_map(|oid| KEY_TYPES.iter().find(|(known, _)| known == oid));
+    known.map_or("a key of an unknown kind", |(_, name)| name).to_owned()
 }
 
-/// Returns the algorithm, the curve (if any) and the inner key of a PKCS#8 key, or only the curve of a SEC1 key.
-fn parse_key_identifiers(der: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    let (_, rest) = read_tagged(read_tagged(der, SEQUENCE)?.0, INTEGER)?;
-    if let Some((_, rest)) = read_tagged(rest, OCTET_STRING) {
-        let curve = read_tagged(rest, CURVE_TAG).and_then(|(curve, _)| read_tagged(curve, OBJECT_IDENTIFIER));
-        return Some((&[], curve?.0, &[]));
+fn sequence_fields(der: &[u8]) -> Vec<Any<'_>> {
+    Vec::<Any<'_>>::from_der(der).map(|(_, fields)| fields).unwrap_or_default()
+}
+
+/// Returns the object identifiers at the start of an element's content, in dotted form.
+fn object_identifiers(element: &Any<'_>) -> Vec<String> {
+    let mut identifiers = Vec::new();
+    let mut content = element.data;
+    while let Ok((rest, field)) = Any::from_der(content)
+        && field.tag() == Tag::Oid
+    {
+        identifiers.push(Oid::new(field.data.into()).to_id_string());
+        content = rest;
     }
-    let (algorithm, rest) = read_tagged(rest, SEQUENCE)?;
-    let (algorithm, parameter) = read_tagged(algorithm, OBJECT_IDENTIFIER)?;
-    let curve = read_tagged(parameter, OBJECT_IDENTIFIER).map(|(curve, _)| curve).unwrap_or_default();
-    Some((algorithm, curve, read_element(rest)?.1))
+    identifiers
 }
