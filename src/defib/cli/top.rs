@@ -73,26 +73,27 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
     }
 }
 
-/// Shows the screen until a key or a signal ends it.
+/// Shows the screen until a key, a signal or a hangup ends it.
 async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()> {
     // Install the handlers first: an unhandled signal would leave the terminal in raw mode.
     let mut shutdown = listen_for_signals().map_err(io::Error::other)?;
     let mut sigquit = signal(SignalKind::quit())?;
     let mut resized = signal(SignalKind::window_change())?;
-    let raw_mode = RawModeGuard::acquire()?;
+    let _raw_mode = RawModeGuard::acquire()?;
     let mut terminal = Terminal::new(AnsiBackend::new(output::uses_color()))?;
     let mut keys = keys::spawn_key_reader();
     let mut watch = TopState::default();
     let (response_tx, mut responses) = mpsc::channel(1);
     tokio::spawn(poll_daemon(DaemonClient::new(&config.journal_dir).quiet(), response_tx));
-    loop {
+    // After a hangup, stdin is no longer a terminal. The key reader does not report that.
+    while io::stdin().is_terminal() {
         terminal.draw(|frame| screen.draw(&watch, Instant::now(), frame.buffer_mut()))?;
         tokio::select! {
             _ = shutdown.recv() => return Ok(()),
             _ = sigquit.recv() => return Ok(()),
             key = keys.recv() => match key {
                 None | Some(KeyAction::Quit) => return Ok(()),
-                Some(KeyAction::Suspend) => raw_mode.suspend().and_then(|()| terminal.clear())?,
+                Some(KeyAction::Suspend) => terminal::suspend().and_then(|()| terminal.clear())?,
                 Some(KeyAction::Redraw) => terminal.clear()?,
                 Some(key) => screen.handle_key(key, &watch),
             },
@@ -104,6 +105,7 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
             () = tokio::time::sleep(REDRAW_INTERVAL) => {}
         }
     }
+    Ok(())
 }
 
 /// The daemon's states, and its records since the last answer.

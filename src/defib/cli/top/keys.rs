@@ -1,7 +1,6 @@
-//! Parses terminal input bytes into key actions.
+//! Maps key presses to actions.
 
-use std::io::{ErrorKind, Read};
-
+use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
 use tokio::sync::mpsc;
 
 use super::screen::TopView;
@@ -22,65 +21,53 @@ pub(super) enum KeyAction {
 /// Half a small screen.
 const PAGE_LINES: isize = 10;
 
-/// Reads keys on a thread. The channel closes when the terminal does.
+/// Reads keys on a thread. The channel closes if reading fails.
+///
+/// crossterm does not report a hangup: it retries the read without a pause. The caller must detect that and exit.
 pub(super) fn spawn_key_reader() -> mpsc::Receiver<KeyAction> {
     let (key_tx, keys) = mpsc::channel(16);
     std::thread::spawn(move || {
-        let mut bytes = [0; 1024];
-        loop {
-            let count = match std::io::stdin().read(&mut bytes) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Ok(0) | Err(_) => return,
-                Ok(count) => count,
-            };
-            for key in parse_keys(&bytes[..count]) {
-                // Input after quitting belongs to the shell.
-                if key_tx.blocking_send(key).is_err() || key == KeyAction::Quit {
-                    return;
-                }
+        while let Ok(event) = event::read() {
+            // Input after quitting belongs to the shell.
+            if let Event::Key(key) = event
+                && let Some(action) = key_action(key)
+                && (key_tx.blocking_send(action).is_err() || action == KeyAction::Quit)
+            {
+                return;
             }
         }
     });
     keys
 }
 
-/// Parses input bytes, ignoring unbound keys.
-pub(super) fn parse_keys(mut bytes: &[u8]) -> Vec<KeyAction> {
-    let mut keys = Vec::new();
-    while !bytes.is_empty() {
-        // A sequence ends with its first letter or tilde.
-        let length = match bytes {
-            [0x1b, b'[' | b'O', rest @ ..] => {
-                rest.iter().position(|byte| *byte >= b'@').map_or(bytes.len(), |index| index + 3)
-            }
-            _ => 1,
+/// Returns `None` for an unbound key.
+pub(super) fn key_action(key: KeyEvent) -> Option<KeyAction> {
+    if key.modifiers.contains(KeyModifiers::CONTROL) {
+        return match key.code {
+            // crossterm reports Ctrl-\ as Ctrl-4, and a line feed as Ctrl-J.
+            KeyCode::Char('c' | 'd' | '4') => Some(KeyAction::Quit),
+            KeyCode::Char('j') => Some(KeyAction::ShowView(TopView::Overview)),
+            KeyCode::Char('z') => Some(KeyAction::Suspend),
+            KeyCode::Char('l') => Some(KeyAction::Redraw),
+            _ => None,
         };
-        let (sequence, rest) = bytes.split_at(length);
-        keys.extend(key_action(sequence));
-        bytes = rest;
     }
-    keys
-}
-
-fn key_action(bytes: &[u8]) -> Option<KeyAction> {
-    Some(match bytes {
-        b"q" | b"Q" | b"\x03" | b"\x04" | b"\x1c" => KeyAction::Quit,
-        b"\x1a" => KeyAction::Suspend,
-        b"\x0c" => KeyAction::Redraw,
-        b"1" | b"\r" | b"\n" | b"\x1b" => KeyAction::ShowView(TopView::Overview),
-        b"2" => KeyAction::ShowView(TopView::Findings),
-        b"3" => KeyAction::ShowView(TopView::Events),
-        b"4" => KeyAction::ShowView(TopView::Clusters),
-        b"?" => KeyAction::ShowView(TopView::Help),
-        b"\t" => KeyAction::NextView,
-        b"k" | [0x1b, _, b'A'] => KeyAction::Scroll(-1),
-        b"j" | [0x1b, _, b'B'] => KeyAction::Scroll(1),
-        b"l" | [0x1b, _, b'C'] => KeyAction::SwitchCluster(1),
-        b"h" | [0x1b, _, b'D'] => KeyAction::SwitchCluster(-1),
-        b"\x1b[5~" => KeyAction::Scroll(-PAGE_LINES),
-        b" " | b"\x1b[6~" => KeyAction::Scroll(PAGE_LINES),
-        b"g" | b"\x1b[1~" | [0x1b, _, b'H'] => KeyAction::Scroll(isize::MIN),
-        b"G" | b"\x1b[4~" | [0x1b, _, b'F'] => KeyAction::Scroll(isize::MAX),
+    Some(match key.code {
+        KeyCode::Char('q' | 'Q') => KeyAction::Quit,
+        KeyCode::Char('1') | KeyCode::Enter | KeyCode::Esc => KeyAction::ShowView(TopView::Overview),
+        KeyCode::Char('2') => KeyAction::ShowView(TopView::Findings),
+        KeyCode::Char('3') => KeyAction::ShowView(TopView::Events),
+        KeyCode::Char('4') => KeyAction::ShowView(TopView::Clusters),
+        KeyCode::Char('?') => KeyAction::ShowView(TopView::Help),
+        KeyCode::Tab => KeyAction::NextView,
+        KeyCode::Char('k') | KeyCode::Up => KeyAction::Scroll(-1),
+        KeyCode::Char('j') | KeyCode::Down => KeyAction::Scroll(1),
+        KeyCode::Char('l') | KeyCode::Right => KeyAction::SwitchCluster(1),
+        KeyCode::Char('h') | KeyCode::Left => KeyAction::SwitchCluster(-1),
+        KeyCode::PageUp => KeyAction::Scroll(-PAGE_LINES),
+        KeyCode::Char(' ') | KeyCode::PageDown => KeyAction::Scroll(PAGE_LINES),
+        KeyCode::Char('g') | KeyCode::Home => KeyAction::Scroll(isize::MIN),
+        KeyCode::Char('G') | KeyCode::End => KeyAction::Scroll(isize::MAX),
         _ => return None,
     })
 }

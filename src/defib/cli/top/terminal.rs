@@ -2,86 +2,75 @@
 //!
 //! Uses only widely supported control sequences and the 8 basic colors, so that the terminal's theme applies.
 
-use std::fmt::Write as _;
 use std::io::{self, Write};
 
+use crossterm::cursor::{Hide, MoveTo, Show};
+use crossterm::style::ResetColor;
+use crossterm::terminal::{self, Clear, DisableLineWrap, EnableLineWrap, EnterAlternateScreen, LeaveAlternateScreen};
+use crossterm::{execute, queue};
 use ratatui_core::backend::{Backend, ClearType, WindowSize};
 use ratatui_core::buffer::Cell;
 use ratatui_core::layout::{Position, Size};
 use ratatui_core::style::{Color, Modifier};
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
-/// The alternate screen, no cursor, no wrapping at the right edge.
-const ENTER_SCREEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[2J";
-/// Undoes [`ENTER_SCREEN`].
-const LEAVE_SCREEN: &str = "\x1b[0m\x1b[?7h\x1b[?25h\x1b[?1049l";
 /// Used if the terminal does not report a size, as on a serial line.
 const DEFAULT_SIZE: Size = Size::new(80, 24);
 /// Larger than any real screen; more would only cost memory.
 const MAX_DIMENSION: u16 = 500;
 
 /// Keeps the terminal in raw mode. Restores it on drop, and before a panic message is printed.
-pub(super) struct RawModeGuard {
-    original: Termios,
-}
+pub(super) struct RawModeGuard;
 
 impl RawModeGuard {
     pub(super) fn acquire() -> io::Result<RawModeGuard> {
-        let guard = RawModeGuard { original: tcgetattr(io::stdin())? };
-        let original = guard.original.clone();
+        let guard = RawModeGuard;
         let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            restore_terminal(&original);
+            restore_terminal();
             previous_hook(panic);
         }));
-        guard.enter()?;
+        set_up_terminal()?;
         Ok(guard)
-    }
-
-    fn enter(&self) -> io::Result<()> {
-        let mut raw = self.original.clone();
-        raw.make_raw();
-        tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;
-        write_stdout(ENTER_SCREEN)
-    }
-
-    /// Ctrl-Z: returns to the shell until `fg`.
-    pub(super) fn suspend(&self) -> io::Result<()> {
-        restore_terminal(&self.original);
-        rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TSTP)?;
-        self.enter()
     }
 }
 
 impl Drop for RawModeGuard {
     fn drop(&mut self) {
-        restore_terminal(&self.original);
+        restore_terminal();
     }
 }
 
-/// Ignores errors: they mean that the terminal is gone.
-fn restore_terminal(original: &Termios) {
-    let _ = write_stdout(LEAVE_SCREEN);
-    let _ = tcsetattr(io::stdin(), OptionalActions::Now, original);
+/// Ctrl-Z: returns to the shell until `fg`.
+pub(super) fn suspend() -> io::Result<()> {
+    restore_terminal();
+    rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TSTP)?;
+    set_up_terminal()
 }
 
-fn write_stdout(text: &str) -> io::Result<()> {
-    let mut stdout = io::stdout().lock();
-    stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
+fn set_up_terminal() -> io::Result<()> {
+    terminal::enable_raw_mode()?;
+    execute!(io::stdout(), EnterAlternateScreen, Hide, DisableLineWrap, Clear(terminal::ClearType::All))
+}
+
+/// Ignores errors: they mean that the terminal is gone.
+fn restore_terminal() {
+    let _ = execute!(io::stdout(), ResetColor, EnableLineWrap, Show, LeaveAlternateScreen);
+    let _ = terminal::disable_raw_mode();
 }
 
 /// Writes cells to stdout, a whole frame at a time.
 pub(super) struct AnsiBackend {
     use_color: bool,
-    frame: String,
+    frame: Vec<u8>,
 }
 
 impl AnsiBackend {
     pub(super) fn new(use_color: bool) -> AnsiBackend {
-        AnsiBackend { use_color, frame: String::new() }
+        AnsiBackend { use_color, frame: Vec::new() }
     }
 
-    fn push_style(&mut self, cell: &Cell) {
+    /// crossterm writes even the basic colors as 256-color sequences, which not every terminal supports.
+    fn push_style(&mut self, cell: &Cell) -> io::Result<()> {
         let color = match cell.fg {
             _ if !self.use_color => "",
             Color::Red => ";31",
@@ -92,11 +81,11 @@ impl AnsiBackend {
             _ => "",
         };
         let modifiers = [(Modifier::BOLD, ";1"), (Modifier::DIM, ";2"), (Modifier::REVERSED, ";7")];
-        self.frame.push_str("\x1b[0");
-        self.frame.extend(
-            modifiers.into_iter().filter(|(modifier, _)| cell.modifier.contains(*modifier)).map(|(_, code)| code),
-        );
-        self.frame.extend([color, "m"]);
+        let modifiers: String = modifiers
+            .into_iter()
+            .filter_map(|(modifier, code)| cell.modifier.contains(modifier).then_some(code))
+            .collect();
+        write!(self.frame, "\x1b[0{modifiers}{color}m")
     }
 }
 
@@ -109,12 +98,12 @@ impl Backend for AnsiBackend {
         let mut style = None;
         for (x, y, cell) in cells {
             if next.replace((x + 1, y)) != Some((x, y)) {
-                let _ = write!(self.frame, "\x1b[{};{}H", y + 1, x + 1);
+                queue!(self.frame, MoveTo(x, y))?;
             }
             if style.replace((cell.fg, cell.modifier)) != Some((cell.fg, cell.modifier)) {
-                self.push_style(cell);
+                self.push_style(cell)?;
             }
-            self.frame.push_str(cell.symbol());
+            self.frame.extend(cell.symbol().bytes());
         }
         Ok(())
     }
@@ -136,8 +125,7 @@ impl Backend for AnsiBackend {
     }
 
     fn clear(&mut self) -> io::Result<()> {
-        self.frame.push_str("\x1b[0m\x1b[2J");
-        Ok(())
+        queue!(self.frame, ResetColor, Clear(terminal::ClearType::All))
     }
 
     /// A full screen is only ever cleared as a whole.
@@ -146,9 +134,9 @@ impl Backend for AnsiBackend {
     }
 
     fn size(&self) -> io::Result<Size> {
-        let size = tcgetwinsize(io::stdout())?;
-        let known = size.ws_col > 0 && size.ws_row > 0;
-        Ok(if known { Size::new(size.ws_col.min(MAX_DIMENSION), size.ws_row.min(MAX_DIMENSION)) } else { DEFAULT_SIZE })
+        let size = terminal::window_size()?;
+        let known = size.columns > 0 && size.rows > 0;
+        Ok(if known { Size::new(size.columns.min(MAX_DIMENSION), size.rows.min(MAX_DIMENSION)) } else { DEFAULT_SIZE })
     }
 
     fn window_size(&mut self) -> io::Result<WindowSize> {
@@ -156,6 +144,8 @@ impl Backend for AnsiBackend {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        write_stdout(&std::mem::take(&mut self.frame))
+        let mut stdout = io::stdout().lock();
+        stdout.write_all(&std::mem::take(&mut self.frame))?;
+        stdout.flush()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use defib_presentation::api;
 use defib_presentation::api::{
     ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson, RunLimitJson, StateContext, WatchedCluster,
@@ -91,8 +92,16 @@ impl TopHarness {
         harness
     }
 
-    fn press_keys(&mut self, bytes: &str) -> &mut TopHarness {
-        keys::parse_keys(bytes.as_bytes()).into_iter().for_each(|key| self.screen.handle_key(key, &self.watch));
+    fn press_keys(&mut self, characters: &str) -> &mut TopHarness {
+        for character in characters.chars() {
+            let code = match character {
+                '\t' => KeyCode::Tab,
+                '\r' => KeyCode::Enter,
+                '↓' => KeyCode::Down,
+                _ => KeyCode::Char(character),
+            };
+            self.screen.handle_key(keys::key_action(code.into()).unwrap(), &self.watch);
+        }
         self
     }
 
@@ -163,7 +172,7 @@ fn long_steps_scroll_while_the_next_action_and_the_nodes_stay() {
         &harness.render_text(80, 24),
         &["--flag \\\n", "--flag end\n", "↓ 1", " more", "about to run", "cp3"],
     );
-    assert_in_order(&harness.press_keys("\x1b[Bj").render_text(80, 24), &["↑ 2 more"]);
+    assert_in_order(&harness.press_keys("↓j").render_text(80, 24), &["↑ 2 more"]);
     assert_in_order(
         &harness.press_keys("G").render_text(80, 24),
         &["OUTAGE", "step number 20.", "about to run", "cp3"],
@@ -219,13 +228,12 @@ fn samples_and_events_are_bounded() {
 }
 
 #[test]
-fn parses_escape_sequences_and_ignores_unknown_ones() {
-    assert_eq!(
-        keys::parse_keys(b"\x1b[A\x1bOB\x1b[15;2~\x1b[1;5qx\x03"),
-        [KeyAction::Scroll(-1), KeyAction::Scroll(1), KeyAction::Quit]
-    );
-    assert_eq!(
-        (keys::parse_keys(b"\x1b"), keys::parse_keys(b"\x1b[1")),
-        (vec![KeyAction::ShowView(TopView::Overview)], Vec::new())
-    );
+fn maps_special_keys_and_ignores_unbound_ones() {
+    let plain = |code: KeyCode| keys::key_action(code.into());
+    let control = |character| keys::key_action(KeyEvent::new(KeyCode::Char(character), KeyModifiers::CONTROL));
+    assert_eq!([KeyCode::Up, KeyCode::Down].map(plain), [Some(KeyAction::Scroll(-1)), Some(KeyAction::Scroll(1))]);
+    assert_eq!(plain(KeyCode::Esc), Some(KeyAction::ShowView(TopView::Overview)));
+    assert_eq!(['c', 'd', '4'].map(control), [Some(KeyAction::Quit); 3]);
+    assert_eq!(['z', 'l'].map(control), [Some(KeyAction::Suspend), Some(KeyAction::Redraw)]);
+    assert_eq!([plain(KeyCode::F(5)), plain(KeyCode::Char('x')), control('q')], [None; 3]);
 }
