@@ -452,6 +452,9 @@ pub(crate) fn identifiers_are_standard(sources: &[SourceFile]) -> Vec<String> {
     for source in sources {
         let tokens = tokenize(&source.text);
         for (index, Token { line, text }) in tokens.iter().enumerate() {
+            if is_published_key(&tokens, index) {
+                continue;
+            }
             if let Some((_, example)) = NONSTANDARD_NAMES.iter().find(|(name, _)| name == text) {
                 violations.push(format!("{}:{line}: rename `{text}`, for example to `{example}`", source.path));
             } else if *text == "one" && is_closure_parameter(&tokens, index) {
@@ -460,6 +463,12 @@ pub(crate) fn identifiers_are_standard(sources: &[SourceFile]) -> Vec<String> {
         }
     }
     violations
+}
+
+/// Returns whether the token is the argument name in `reason!("…", patient = …)`. The API publishes it as a JSON key.
+fn is_published_key(tokens: &[Token<'_>], index: usize) -> bool {
+    let window = tokens.get(index.saturating_sub(1)..index + 2).unwrap_or_default();
+    window.iter().map(|token| token.text).eq([",", "patient", "="])
 }
 
 /// Returns whether only a pattern lies between the token and the `|` that starts a closure.

@@ -164,6 +164,11 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("tests/x.rs", "nodes.map(|(_, one)| 1)"),
         ("tests/x.rs", "nodes.map(|node| node + one)"),
     ),
+    (
+        architecture::identifiers_are_standard,
+        ("src/x.rs", "let patient = node;"),
+        ("src/x.rs", r#"reason!("{patient} is down", patient = node)"#),
+    ),
 ];
 
 #[test]
