@@ -5,11 +5,15 @@
 //! here, for rows of older versions. Keys of later versions stay in the row's own JSON
 //! ([`RecordRow::json`](super::RecordRow)). Kinds of later versions are read as [`RecordBody::Other`].
 
+#![warn(missing_docs)]
+
 mod accessors;
+mod command;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -17,9 +21,12 @@ use super::changed::ChangedBody;
 use super::notice::{DeliveredBody, NoticeBody};
 use super::successors::SuccessorsBody;
 
+pub use command::{CommandBody, CommandKind};
+
 /// The contents of a row, by its kind.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", content = "body", rename_all = "kebab-case")]
+#[schemars(rename = "JournalBody")]
 pub enum RecordBody {
     /// The process started.
     Start(StartBody),
@@ -69,6 +76,7 @@ pub enum RecordBody {
     Delivered(DeliveredBody),
     /// A kind that this version does not know, or a body that does not match its kind, as it was written.
     #[serde(untagged)]
+    #[schemars(title = "of a later version")]
     Other {
         /// The kind.
         kind: String,
@@ -78,16 +86,18 @@ pub enum RecordBody {
 }
 
 /// A text.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalText")]
 pub struct TextBody {
     /// The text.
     pub text: String,
 }
 
 /// The start of the process: what it monitors, what it may do, and what the previous process left behind.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalStart")]
 pub struct StartBody {
     /// The process ID.
     pub pid: u32,
@@ -131,8 +141,9 @@ pub struct StartBody {
 }
 
 /// A configuration reload that was applied or refused.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalReload")]
 pub struct ReloadBody {
     /// Who requested the reload.
     #[serde(rename = "by")]
@@ -150,8 +161,9 @@ pub struct ReloadBody {
 }
 
 /// An operator acknowledged a lost journal.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalAcknowledged")]
 pub struct LossAckBody {
     /// The operator.
     #[serde(rename = "by")]
@@ -161,8 +173,9 @@ pub struct LossAckBody {
 }
 
 /// A finding by its name and its scope: a node, or `cluster`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalNamed")]
 pub struct FindingRef {
     /// The finding.
     pub finding: String,
@@ -171,8 +184,9 @@ pub struct FindingRef {
 }
 
 /// What `defib status` showed for a cluster, with the metrics of that moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalState")]
 pub struct StateBody {
     /// `well`, `unknown`, `risk`, `degraded` or `outage`.
     pub state: String,
@@ -225,7 +239,8 @@ pub struct StateBody {
 }
 
 /// An active pause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "JournalPause")]
 pub struct PauseEntry {
     /// The kind of pause: `command`, `file` or `window`.
     pub kind: String,
@@ -244,8 +259,9 @@ pub struct PauseEntry {
 }
 
 /// Whether a condition began or ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(rename = "JournalChange")]
 pub enum ConditionChange {
     /// It began.
     Raised,
@@ -253,12 +269,14 @@ pub enum ConditionChange {
     Cleared,
     /// A value that this version does not know.
     #[serde(untagged)]
+    #[schemars(title = "of a later version")]
     Other(String),
 }
 
 /// A finding was raised or cleared.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalFinding")]
 pub struct FindingBody {
     /// Its name.
     pub finding: String,
@@ -286,12 +304,13 @@ pub struct FindingBody {
 }
 
 /// The state of an incident from then on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalIncident")]
 pub struct IncidentBody {
     /// Its id, such as `I-7`.
     pub incident: String,
-    /// The name of its state: see [`IncidentBody::has_state`].
+    /// The name of its state.
     pub state: String,
     /// The finding at its root; `None` once it is closed.
     pub root: Option<String>,
@@ -304,8 +323,9 @@ pub struct IncidentBody {
 }
 
 /// A check started or stopped blocking a playbook on a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalHold")]
 pub struct BlockerBody {
     /// The playbook.
     pub playbook: String,
@@ -330,8 +350,9 @@ pub struct BlockerBody {
 }
 
 /// A run that starts after a while.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalAnnounced")]
 pub struct AnnouncedBody {
     /// Its id, such as `R-3`.
     pub run: String,
@@ -344,8 +365,9 @@ pub struct AnnouncedBody {
 }
 
 /// A run that begins.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalDecision")]
 pub struct DecisionBody {
     /// Its id.
     pub run: String,
@@ -366,8 +388,9 @@ pub struct DecisionBody {
 }
 
 /// A check that passed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalPassed")]
 pub struct PassedCheckEntry {
     /// The check.
     pub check: String,
@@ -376,8 +399,9 @@ pub struct PassedCheckEntry {
 }
 
 /// How a step ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalActed")]
 pub struct OutcomeBody {
     /// The run's id.
     pub run: String,
@@ -385,19 +409,20 @@ pub struct OutcomeBody {
     pub step: String,
     /// The action, and its node.
     pub action: String,
-    /// The name of the outcome: see [`OutcomeBody::outcome`].
+    /// The name of the outcome.
     pub outcome: String,
     /// The response, or the error.
     pub text: String,
 }
 
 /// How a run ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalRun")]
 pub struct RunBody {
     /// Its id.
     pub run: String,
-    /// The name of the result: see [`RunBody::outcome`].
+    /// The name of the result.
     pub state: String,
     /// A description of the result, with measured values.
     pub text: String,
@@ -407,8 +432,9 @@ pub struct RunBody {
 }
 
 /// The findings that are still open on a node after a run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalLeft")]
 pub struct UnresolvedEntry {
     /// Its playbook.
     pub playbook: String,
@@ -419,8 +445,9 @@ pub struct UnresolvedEntry {
 }
 
 /// What got worse after a step.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalHarm")]
 pub struct HarmBody {
     /// The step's run.
     pub run: String,
@@ -443,72 +470,10 @@ pub struct HarmBody {
     pub ack_command: String,
 }
 
-/// An operator command. Each kind of command has only some of the keys.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct CommandBody {
-    /// The operator who issued it.
-    #[serde(rename = "by")]
-    pub operator: String,
-    /// The kind of command.
-    pub command: CommandKind,
-    /// The reason (pause).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Until when, Unix milliseconds (pause).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub until_ms: Option<i64>,
-    /// The command applied to all clusters (pause). `None` if an older version did not record this, so it may have.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "all")]
-    pub all_clusters: Option<bool>,
-    /// The run that it started (recover).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub run: Option<String>,
-    /// The playbook (ack, recover).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub playbook: Option<String>,
-    /// The node (ack, recover).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node: Option<String>,
-    /// The playbook's `for` was skipped (recover).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "waive_for")]
-    pub skip_wait: Option<bool>,
-    /// The time windows of the limits were skipped (recover).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "pass_limits")]
-    pub ignore_limits: Option<bool>,
-    /// The id of the machine's boot at that time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "boot")]
-    pub boot_id: Option<String>,
-    /// The time since that boot, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "boot_ms")]
-    pub uptime_ms: Option<u64>,
-}
-
-/// The kinds of command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CommandKind {
-    /// Automatic runs are suspended for a limited time.
-    Pause,
-    /// The pause has ended.
-    Resume,
-    /// An operator acknowledged what a playbook left unresolved on a node.
-    Ack,
-    /// A run was started.
-    Recover,
-    /// A value that this version does not know.
-    #[serde(untagged)]
-    Other(String),
-}
-
 /// The route to the API servers from then on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalRoute")]
 pub struct RouteBody {
     /// The VIP is down: clients connect directly to an API server.
     pub direct: bool,
@@ -572,13 +537,6 @@ impl Default for ConditionChange {
     /// The key is missing, or cannot be read.
     fn default() -> ConditionChange {
         ConditionChange::Other(String::new())
-    }
-}
-
-impl Default for CommandKind {
-    /// The key is missing, or cannot be read.
-    fn default() -> CommandKind {
-        CommandKind::Other(String::new())
     }
 }
 

@@ -2,11 +2,13 @@
 
 use defib_engine::observation::{self, ChangeKind};
 use defib_engine::time::UnixMs;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A change in a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalChanged")]
 pub struct ChangedBody {
     /// `workloads`, `member`, `configuration`, `version` or `task`.
     #[serde(rename = "sort")]

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::body::FindingRef;
 
 /// A notification for operators. Its text is the same in the journal, at every receiver, and on every retry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalNotice")]
 pub struct NoticeBody {
     /// A unique key that is the same on every retry, so a receiver can ignore duplicates.
     pub key: String,
@@ -56,8 +58,9 @@ pub struct NoticeBody {
 }
 
 /// An operator acknowledged an outage, so its reminders have stopped.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalSeen")]
 pub struct NoticeAck {
     /// The name that the operator gave. Not verified.
     #[serde(rename = "by")]
@@ -67,8 +70,9 @@ pub struct NoticeAck {
 }
 
 /// Why a message is sent. If there are several reasons, this is the greatest; the text has them all.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(rename = "JournalEvent")]
 pub enum NoticeEvent {
     /// An operator tests whether notifications arrive.
     Test,
@@ -101,8 +105,9 @@ pub enum NoticeEvent {
 }
 
 /// A receiver has this notification and all earlier ones, or defib no longer tries to send them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalDelivered")]
 pub struct DeliveredBody {
     /// The receiver's name.
     #[serde(rename = "to")]

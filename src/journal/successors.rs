@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) use inherit::id_number;
 pub use inherit::inherit;
 use matching::ClusterMatcher;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use uuid::match_by_uuid;
 
@@ -50,8 +51,9 @@ pub struct KnownMachine {
 }
 
 /// The body of a row: what a changed configuration means for pauses, limits and stops.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalHeirs")]
 pub struct SuccessorsBody {
     /// The highest number of a run in any cluster. Later runs of these clusters have higher numbers.
     pub last_run: u64,
@@ -70,8 +72,9 @@ pub struct SuccessorsBody {
 }
 
 /// A cluster that succeeds an earlier one. Both may have the same name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JournalHeir")]
 pub struct ClusterSuccessor {
     /// The earlier cluster.
     pub from: String,

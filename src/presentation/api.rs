@@ -10,6 +10,7 @@ use defib_engine::reason as engine;
 use defib_engine::safety::blocker::{Blocker, UnblockCondition};
 use defib_engine::time::MonotonicTime;
 use defib_journal::body;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -51,7 +52,7 @@ pub(crate) use restore_plan::build_restore_plan;
 pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson};
 pub use state::{
     ActiveRunJson, ApiRouteJson, ClusterStateJson, EventRecordJson, HarmJson, IncidentJson, OpenFindingJson,
-    PauseEntry, ProposedRunJson, RunLimitJson, StateContext, StateSource, build_cluster_state, record_to_json,
+    ProposedRunJson, RunLimitJson, StateContext, StateSource, build_cluster_state, record_to_json,
 };
 pub use workers::WorkersJson;
 
@@ -62,7 +63,7 @@ pub const API_VERSION: u32 = 1;
 pub const SIMULATION_NOTICE: &str = "MODEL: a rehearsal on a simulated cluster. Nothing here is real";
 
 /// Identifies a finding by its name and its scope: a node, or `cluster`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Named")]
 pub struct FindingKeyJson {
     /// The finding.
@@ -84,7 +85,7 @@ impl From<&body::FindingRef> for FindingKeyJson {
 }
 
 /// A condition whose state is unknown.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Unknown")]
 pub struct UnknownFindingJson {
     /// Its name and scope.
@@ -116,7 +117,7 @@ fn is_degraded_or_worse(class: &str) -> bool {
 }
 
 /// The evaluation of a playbook for one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Plan")]
 pub struct PlaybookPlanJson {
     /// The playbook.
@@ -141,7 +142,7 @@ pub struct PlaybookPlanJson {
 }
 
 /// A check that passed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "CheckText")]
 pub struct PassedCheckJson {
     /// The check.
@@ -155,7 +156,7 @@ pub struct PassedCheckJson {
 }
 
 /// A blocker: a check that did not pass.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "HoldText")]
 pub struct BlockerJson {
     /// The check.
@@ -178,7 +179,7 @@ pub struct BlockerJson {
 }
 
 /// The category of the event that clears a blocker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[serde(rename = "LiftedBy")]
 pub enum UnblockCategory {

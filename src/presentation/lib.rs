@@ -2,6 +2,7 @@
 //!
 //! It reads the engine's status and the journal's rows, never the engine's own state.
 
+#[warn(missing_docs)]
 pub mod api;
 pub mod history;
 pub mod hub;

@@ -1,202 +1,75 @@
-//! Generates `docs/openapi.json` from the API's types: their fields, doc comments and `serde` attributes.
+//! Generates `docs/openapi.json` from the API's types with `schemars`.
 //!
-//! The sources are formatted, so they are parsed line by line. Unsupported syntax is an error. `tests/cli/api.rs`
-//! validates real responses against the result.
+//! `tests/cli/api.rs` validates real responses against the result.
 
-use std::collections::BTreeMap;
-
+use defib_journal::RecordBody;
+use defib_presentation::api::{API_VERSION, ClusterStateJson, CommandResponse, EventRecordJson};
+use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
+use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
-use super::{find_files, read_file, repo_root};
+use super::{read_file, repo_root};
 
 const OPENAPI_FILE: &str = "docs/openapi.json";
-/// The directories with the types, each with the prefix of its schema names.
-const TYPE_DIRS: [(&str, &str); 2] = [("src/presentation/api", ""), ("src/journal", "Journal")];
 
-/// A parsed type, field or variant, with its comments, attributes and children.
-#[derive(Clone, Debug, Default)]
-struct SourceItem {
-    line: String,
-    docs: Vec<String>,
-    serde: BTreeMap<String, String>,
-    serialized: bool,
-    children: Vec<SourceItem>,
+fn schema_generator() -> SchemaGenerator {
+    SchemaSettings::draft2020_12()
+        .for_serialize()
+        .with(|settings| settings.definitions_path = "/components/schemas".into())
+        .with_transform(RecursiveTransform(remove_rust_details))
+        .with_transform(RecursiveTransform(use_any_of))
+        .with_transform(RecursiveTransform(format_description))
+        .into_generator()
 }
 
-/// Parses the items at this indentation.
-fn parse_items(lines: &[&str], indent: usize) -> Vec<SourceItem> {
-    let mut parsed = Vec::new();
-    let mut next = SourceItem::default();
-    let mut index = 0;
-    while let Some(line) = lines.get(index).map(|line| line.trim()) {
-        index += 1;
-        if let Some(doc) = line.strip_prefix("///") {
-            next.docs.push(doc.trim().replace("[`", "`").replace("`]", "`"));
-        } else if let Some(attributes) = line.strip_prefix("#[serde(").and_then(|rest| rest.strip_suffix(")]")) {
-            let pairs = attributes.split(", ").map(|attribute| attribute.split_once(" = ").unwrap_or((attribute, "")));
-            next.serde.extend(pairs.map(|(key, value)| (key.to_owned(), value.trim_matches('"').to_owned())));
-        } else if line.starts_with("#[") {
-            next.serialized |= line.contains("Serialize");
-        } else if !line.is_empty() && !line.starts_with("//") {
-            let deeper = |line: &&&str| line.is_empty() || line.len() - line.trim_start().len() > indent;
-            let body_len = lines[index..].iter().take_while(deeper).count();
-            next.children = parse_items(&lines[index..index + body_len], indent + 4);
-            next.line = line.trim_end_matches([',', '{', ' ']).to_owned();
-            index += body_len;
-            parsed.extend((!line.starts_with('}')).then_some(std::mem::take(&mut next)));
-        }
+/// Removes the keywords that describe the Rust type and are not part of the API: integer widths, sets and defaults.
+fn remove_rust_details(schema: &mut Schema) {
+    for keyword in ["format", "maximum", "uniqueItems", "default"] {
+        schema.remove(keyword);
     }
-    parsed
-}
-
-/// All serializable types by schema name, and the schemas of those in use.
-#[derive(Default)]
-struct SchemaRegistry {
-    known: BTreeMap<String, (&'static str, SourceItem)>,
-    schemas: Map<String, Value>,
-}
-
-impl SchemaRegistry {
-    fn from_sources() -> Result<SchemaRegistry, String> {
-        let mut types = SchemaRegistry::default();
-        for (dir, prefix) in TYPE_DIRS {
-            for file in find_files(repo_root().join(dir), "rs")? {
-                for item in parse_items(&Vec::from_iter(read_file(&file)?.lines()), 0)
-                    .into_iter()
-                    .filter(|item| item.serialized)
-                {
-                    let ["pub", "struct" | "enum", name] = Vec::from_iter(item.line.split(' '))[..] else { continue };
-                    if let Some((_, duplicate)) = types.known.insert(format!("{prefix}{name}"), (prefix, item.clone()))
-                    {
-                        return Err(format!("{dir} has `{}` twice", duplicate.line));
-                    }
-                }
-            }
-        }
-        Ok(types)
-    }
-
-    /// Returns the schema of a type as written in the directory with this prefix.
-    fn schema_for(&mut self, type_text: &str, prefix: &'static str) -> Result<Value, String> {
-        let strip_wrapper = |open: &str, close: &str| type_text.strip_prefix(open)?.strip_suffix(close);
-        if let Some(inner) = strip_wrapper("Option<", ">") {
-            return Ok(json!({ "anyOf": [self.schema_for(inner, prefix)?, { "type": "null" }] }));
-        } else if let Some(inner) = strip_wrapper("Box<", ">") {
-            return self.schema_for(inner, prefix);
-        } else if let Some(inner) = ["Vec<", "BTreeSet<", "VecDeque<"].iter().find_map(|open| strip_wrapper(open, ">"))
-        {
-            return Ok(json!({ "type": "array", "items": self.schema_for(inner, prefix)? }));
-        } else if let Some(inner) = strip_wrapper("BTreeMap<String, ", ">") {
-            return Ok(json!({ "type": "object", "additionalProperties": self.schema_for(inner, prefix)? }));
-        } else if let Some(inner) = strip_wrapper("(", ")") {
-            let parts: Result<Vec<_>, _> = inner.split(", ").map(|part| self.schema_for(part, prefix)).collect();
-            return Ok(json!({ "type": "array", "prefixItems": parts?, "items": false }));
-        }
-        Ok(match type_text {
-            "String" | "&'static str" => json!({ "type": "string" }),
-            "bool" => json!({ "type": "boolean" }),
-            "u8" | "u16" | "u32" | "u64" | "usize" => json!({ "type": "integer", "minimum": 0 }),
-            "i32" | "i64" => json!({ "type": "integer" }),
-            "f32" | "f64" => json!({ "type": "number" }),
-            "Value" => json!({}),
-            _ => {
-                let (name, prefix, item) = self.find_type(type_text, prefix)?;
-                if self.schemas.insert(name.clone(), self.schemas.get(&name).cloned().unwrap_or_default()).is_none() {
-                    let schema = match item.line.starts_with("pub enum") {
-                        true => self.enum_schema(&item, prefix)?,
-                        false => self.object_schema(&item.children, prefix)?,
-                    };
-                    self.schemas.insert(name.clone(), with_description(schema, &item));
-                }
-                json!({ "$ref": format!("#/components/schemas/{name}") })
-            }
-        })
-    }
-
-    /// Looks up a type in the same directory, or else in the journal.
-    fn find_type(&self, type_text: &str, prefix: &'static str) -> Result<(String, &'static str, SourceItem), String> {
-        let name = type_text.rsplit("::").next().unwrap_or(type_text);
-        let local_prefix =
-            (!type_text.starts_with("body::") && !type_text.starts_with("defib_journal::")).then_some(prefix);
-        let mut names = local_prefix.into_iter().chain(["Journal"]).map(|prefix| format!("{prefix}{name}"));
-        let found = names.find_map(|name| self.known.get(&name).map(|(prefix, item)| (name, *prefix, item.clone())));
-        found.ok_or_else(|| format!("tests/tidy/openapi.rs does not know the type {type_text}"))
-    }
-
-    fn object_schema(&mut self, fields: &[SourceItem], prefix: &'static str) -> Result<Value, String> {
-        let mut properties = Map::new();
-        let mut required = Vec::new();
-        let mut flattened = Vec::new();
-        for field in fields.iter().filter(|field| !field.serde.contains_key("skip")) {
-            let (name, type_text) = field.line.split_once(": ").ok_or_else(|| format!("no field: {}", field.line))?;
-            let name = field.serde.get("rename").map_or(name.rsplit(' ').next().unwrap_or(name), String::as_str);
-            if !field.serde.contains_key("flatten") {
-                properties.insert(name.to_owned(), with_description(self.schema_for(type_text, prefix)?, field));
-                required.extend((!field.serde.contains_key("skip_serializing_if")).then(|| json!(name)));
-                continue;
-            }
-            match self.find_type(type_text, prefix)? {
-                (_, _, item) if item.line.starts_with("pub enum") => {
-                    flattened.push(self.schema_for(type_text, prefix)?)
-                }
-                (_, prefix, item) => {
-                    let inner = self.object_schema(&item.children, prefix)?;
-                    properties.extend(inner["properties"].as_object().cloned().unwrap_or_default());
-                    required.extend(inner["required"].as_array().cloned().unwrap_or_default());
-                }
-            }
-        }
-        let mut object = json!({ "type": "object", "properties": properties, "required": required });
-        if !flattened.is_empty() {
-            object["allOf"] = json!(flattened);
-        }
-        Ok(object)
-    }
-
-    fn enum_schema(&mut self, item: &SourceItem, prefix: &'static str) -> Result<Value, String> {
-        if item.serde.get("rename_all").is_none_or(|case| case != "kebab-case") {
-            return Err(format!("the variants of `{}` are not in kebab-case", item.line));
-        }
-        let mut forms = Vec::new();
-        for variant in &item.children {
-            let (name, payload) = variant.line.split_once('(').unwrap_or((&variant.line, ""));
-            let payload = payload.strip_suffix(')').map(|payload| self.schema_for(payload, prefix)).transpose()?;
-            let tag_value = json!({ "const": to_kebab_case(name) });
-            let mut object = self.object_schema(&variant.children, prefix)?;
-            let form = match (item.serde.get("tag"), item.serde.get("content"), payload) {
-                (_, _, payload) if variant.serde.contains_key("untagged") => {
-                    let mut form = payload.unwrap_or(object);
-                    form["title"] = json!("of a later version");
-                    form
-                }
-                (None, None, None) if variant.children.is_empty() => tag_value,
-                (Some(tag), Some(content), Some(payload)) => {
-                    json!({ "type": "object", "properties": { tag: tag_value, content: payload }, "required": [tag, content] })
-                }
-                (Some(tag), None, None) => {
-                    object["properties"][tag] = tag_value;
-                    object["required"].as_array_mut().into_iter().for_each(|required| required.push(json!(tag)));
-                    object
-                }
-                _ => return Err(format!("tests/tidy/openapi.rs does not know the form of {}", variant.line)),
-            };
-            forms.push(with_description(form, variant));
-        }
-        Ok(json!({ "anyOf": forms }))
+    if schema.get("prefixItems").is_some() {
+        schema.remove("minItems");
+        schema.remove("maxItems");
+        schema.insert("items".to_owned(), json!(false));
     }
 }
 
-fn with_description(mut schema: Value, item: &SourceItem) -> Value {
-    schema["description"] = json!(item.docs.join(" "));
-    schema
+/// Writes enum variants and nullable types as `anyOf`. With `oneOf`, a known value would be invalid, because it also
+/// matches the variant for the values of later versions.
+fn use_any_of(schema: &mut Schema) {
+    if let Some(variants) = schema.remove("oneOf") {
+        schema.insert("anyOf".to_owned(), variants);
+    }
+    let Some(types) = schema.get("type").and_then(Value::as_array) else { return };
+    let [value_type, null_type] = types.as_slice() else { return };
+    let mut value = json!({ "type": value_type });
+    let null_schema = json!({ "type": null_type });
+    schema.remove("type");
+    for keyword in ["items", "minimum"] {
+        if let Some(constraint) = schema.remove(keyword) {
+            value[keyword] = constraint;
+        }
+    }
+    schema.insert("anyOf".to_owned(), json!([value, null_schema]));
 }
 
-fn to_kebab_case(name: &str) -> String {
-    let letter = |(index, letter): (usize, char)| match letter.is_ascii_uppercase() && index > 0 {
-        true => format!("-{}", letter.to_ascii_lowercase()),
-        false => letter.to_ascii_lowercase().to_string(),
-    };
-    name.chars().enumerate().map(letter).collect()
+/// Joins the lines of a doc comment and removes the brackets of rustdoc links.
+fn format_description(schema: &mut Schema) {
+    if let Some(Value::String(description)) = schema.get_mut("description") {
+        *description = description.replace('\n', " ").replace("[`", "`").replace("`]", "`");
+    }
+}
+
+/// Returns the schemas of all types that the paths refer to.
+fn build_schemas(mut generator: SchemaGenerator) -> Result<Map<String, Value>, String> {
+    let body = generator.subschema_for::<RecordBody>();
+    let mut schemas = generator.take_definitions(true);
+    // schemars inlines a flattened enum, but the API publishes this one as a component.
+    let record = schemas.get_mut("Record").and_then(Value::as_object_mut).ok_or("there is no schema `Record`")?;
+    record.remove("anyOf").ok_or("the schema `Record` has no flattened enum")?;
+    record.insert("allOf".to_owned(), json!([body]));
+    Ok(schemas)
 }
 
 /// Builds a GET operation from its id, summary, parameters and responses by status.
@@ -211,10 +84,13 @@ fn get_operation(name: &str, summary: &str, parameters: &[(&str, &str, &str)], r
     json!({ "get": get })
 }
 
-fn build_paths(types: &mut SchemaRegistry) -> Result<Value, String> {
-    let mut json_response = |description: &str, type_text: &str| {
-        let content = json!({ "application/json": { "schema": types.schema_for(type_text, "")? } });
-        Ok::<_, String>(json!({ "description": description, "content": content }))
+fn build_paths(generator: &mut SchemaGenerator) -> Value {
+    let states = generator.subschema_for::<Vec<ClusterStateJson>>();
+    let answer = generator.subschema_for::<CommandResponse>();
+    let records = generator.subschema_for::<Vec<EventRecordJson>>();
+    let json_response = |description: &str, schema: &Schema| {
+        let content = json!({ "application/json": { "schema": schema } });
+        json!({ "description": description, "content": content })
     };
     let text = |description: &str| json!({ "description": description, "content": { "text/plain": { "schema": { "type": "string" } } } });
     let health = |name: &str, summary: &str| {
@@ -224,37 +100,38 @@ fn build_paths(types: &mut SchemaRegistry) -> Result<Value, String> {
         path["head"] = json!({ "operationId": format!("{name}Head"), "summary": summary, "responses": responses });
         path
     };
-    Ok(json!({
+    json!({
         "/api/v1/status": get_operation("status", "The state of every cluster", &[("query", "cluster", "Only this cluster.")], json!({
-            "200": json_response("One state for each cluster.", "Vec<State>")?,
-            "404": json_response("defib does not watch this cluster.", "Answer")?,
+            "200": json_response("One state for each cluster.", &states),
+            "404": json_response("defib does not watch this cluster.", &answer),
         })),
         "/api/v1/clusters/{cluster}/plans": get_operation("plans", "What defib would do, or what blocks it. Nothing is started", &[
             ("path", "cluster", "The cluster."), ("query", "playbook", "Only this playbook."), ("query", "node", "Only this node."),
         ], json!({
-            "200": json_response("The plans; or `answer` is `refused`, and `text` says why.", "Answer")?,
-            "503": json_response("defib is busy, or is ending.", "Answer")?,
-            "504": json_response("defib's loop did not answer in time.", "Answer")?,
+            "200": json_response("The plans; or `answer` is `refused`, and `text` says why.", &answer),
+            "503": json_response("defib is busy, or is ending.", &answer),
+            "504": json_response("defib's loop did not answer in time.", &answer),
         })),
         "/api/v1/history": get_operation("history", "The newest 500 records since defib started, the oldest first", &[
             ("query", "after", "Only records with a greater `revision`."),
-        ], json!({ "200": json_response("The records.", "Vec<Record>")? })),
-        "/api/v1/openapi.json": get_operation("openapi", "This document", &[], json!({ "200": json_response("The document.", "Value")? })),
+        ], json!({ "200": json_response("The records.", &records) })),
+        "/api/v1/openapi.json": get_operation("openapi", "This document", &[], json!({ "200": json_response("The document.", &json_schema!({})) })),
         "/healthz": health("healthz", "Whether defib's loop runs"),
         "/readyz": health("readyz", "Whether defib has judged every cluster, and can write its journal"),
         "/metrics": get_operation("metrics", "The metrics for Prometheus", &[], json!({ "200": text("The metrics.") })),
-    }))
+    })
 }
 
 fn build_document() -> Result<String, String> {
-    let mut types = SchemaRegistry::from_sources()?;
+    let mut generator = schema_generator();
+    let paths = build_paths(&mut generator);
     let description = "What defib knows about its clusters. Nothing here changes anything. Within a version, keys may be \
                  added, but never renamed or removed.";
     let document = json!({
         "openapi": "3.1.0",
-        "info": { "title": "defib", "version": defib_presentation::api::API_VERSION.to_string(), "description": description },
-        "paths": build_paths(&mut types)?,
-        "components": { "schemas": types.schemas },
+        "info": { "title": "defib", "version": API_VERSION.to_string(), "description": description },
+        "paths": paths,
+        "components": { "schemas": build_schemas(generator)? },
     });
     serde_json::to_string_pretty(&document).map(|text| text + "\n").map_err(|error| error.to_string())
 }

@@ -8,6 +8,7 @@ use defib_engine::platform::Platform;
 /// The facts about a watched cluster that come from its configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchedCluster {
+    /// The cluster's name.
     pub name: String,
     /// Its nodes, in the configuration's order.
     pub nodes: Vec<String>,
@@ -17,6 +18,7 @@ pub struct WatchedCluster {
     pub servers: Vec<String>,
     /// The VIP, if it has one.
     pub vip: Option<String>,
+    /// The platform that its nodes run.
     pub platform: Platform,
     /// The playbooks that may run in mode act.
     pub allowed_playbooks: Vec<String>,

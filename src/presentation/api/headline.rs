@@ -19,6 +19,7 @@ use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::observation::ProbeKind;
+use schemars::JsonSchema;
 use sentence::describe_state;
 use serde::{Deserialize, Serialize};
 use steps::build_next_steps;
@@ -29,7 +30,7 @@ use super::level::HealthLevel;
 use super::{TextContext, group_by_key};
 
 /// The summary at the top of a cluster's status.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Headline")]
 pub struct ClusterHeadline {
     /// The state in one word.
@@ -78,7 +79,7 @@ pub struct ClusterHeadline {
 }
 
 /// The start and the end of an outage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "OutagePeriod")]
 pub struct OutagePeriodJson {
     /// Unix milliseconds.

@@ -9,10 +9,11 @@ use defib_engine::diagnosis;
 use defib_engine::finding::{NodeLoss, Severity, StackLayer};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::NodeName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The state of a cluster or a part of it. Of several findings, the greatest level is shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[serde(rename = "Level")]
 pub enum HealthLevel {
@@ -30,6 +31,7 @@ pub enum HealthLevel {
 }
 
 impl HealthLevel {
+    /// All levels, in ascending order.
     pub const ALL: [HealthLevel; 5] =
         [HealthLevel::Healthy, HealthLevel::Unknown, HealthLevel::Risk, HealthLevel::Degraded, HealthLevel::Outage];
 

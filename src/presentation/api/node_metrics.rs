@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::interface::status::ClusterStatus;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The metrics of one node.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Figures")]
 pub struct NodeMetricsJson {
     /// Median duration of etcd's WAL fsyncs, over a window of up to one minute.

@@ -9,11 +9,12 @@ use defib_engine::observation::ProbeKind;
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
 use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::time::MonotonicTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 /// Why something is unknown.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[serde(rename = "NotKnown")]
 pub enum UnknownReasonJson {
@@ -142,7 +143,7 @@ impl From<&UnknownReason> for UnknownReasonJson {
 }
 
 /// The condition that would clear a blocker.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[serde(rename = "Until")]
 pub enum UnblockConditionJson {

@@ -2,15 +2,16 @@
 
 use defib_engine::interface::command::{CommandReply, RecoveryPlan, RecoveryPreview};
 use defib_engine::time::MonotonicTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{API_VERSION, BlockerJson, FindingKeyJson, PassedCheckJson};
 
 /// The response to a command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Answer")]
 pub struct CommandResponse {
-    /// [`API_VERSION`].
+    /// The API version.
     pub version: u32,
     /// The response is about a simulated cluster.
     #[serde(default)]
@@ -28,7 +29,7 @@ pub struct CommandResponse {
 }
 
 /// The kind of a command response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[serde(rename = "Said")]
 pub enum CommandOutcome {
@@ -54,7 +55,7 @@ pub enum CommandOutcome {
 }
 
 /// What one playbook would do on one node, or what blocks it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Offer")]
 pub struct OfferedPlanJson {
     /// The playbook.

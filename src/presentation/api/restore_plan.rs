@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use defib_engine::incident::restoration;
 use defib_engine::incident::restoration::EtcdCopySource;
 use defib_engine::platform::Platform;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How an operator would restore etcd.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Restoration")]
 pub struct RestorePlanJson {
     /// What to do before restoring anything, in a sentence.
@@ -29,7 +30,7 @@ pub struct RestorePlanJson {
 }
 
 /// A voter's copy of the data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Copy")]
 pub struct EtcdDataCopyJson {
     /// The voter's node.
@@ -44,7 +45,7 @@ pub struct EtcdDataCopyJson {
 }
 
 /// A command with its purpose.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Typed")]
 pub struct RestoreCommand {
     /// The purpose.

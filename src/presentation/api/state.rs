@@ -8,8 +8,9 @@ use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::safety::ledger::LimitUsage;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
-pub use defib_journal::body::PauseEntry;
+use defib_journal::body::PauseEntry;
 use defib_journal::{NewRecord, NoticeAck, RECORD_VERSION, RecordBody, body};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -18,10 +19,10 @@ use super::{
 };
 
 /// The state of one cluster.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "State")]
 pub struct ClusterStateJson {
-    /// [`API_VERSION`].
+    /// The API version.
     pub version: u32,
     /// The id of the defib process. It changes when defib restarts. A one-off check has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -153,7 +154,7 @@ impl ClusterStateJson {
 }
 
 /// What got worse after an action.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Harm")]
 pub struct HarmJson {
     /// The run of that action.
@@ -170,7 +171,7 @@ pub struct HarmJson {
 }
 
 /// One sliding window of a playbook's limits.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Limit")]
 pub struct RunLimitJson {
     /// The playbook.
@@ -191,7 +192,7 @@ pub struct RunLimitJson {
 }
 
 /// An open incident.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Chain")]
 pub struct IncidentJson {
     /// Its id.
@@ -207,7 +208,7 @@ pub struct IncidentJson {
 }
 
 /// An open finding with the time at which it opened.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Open")]
 pub struct OpenFindingJson {
     /// Its name and scope.
@@ -242,7 +243,7 @@ impl OpenFindingJson {
 }
 
 /// The current run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Run")]
 pub struct ActiveRunJson {
     /// Its id.
@@ -259,7 +260,7 @@ pub struct ActiveRunJson {
 }
 
 /// A run that starts when an operator approves it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Proposed")]
 pub struct ProposedRunJson {
     /// The run's id.
@@ -277,7 +278,7 @@ pub struct ProposedRunJson {
 }
 
 /// The route to a working API server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Route")]
 pub struct ApiRouteJson {
     /// Directly to a node, without the VIP.
@@ -320,7 +321,7 @@ impl ApiRouteJson {
 }
 
 /// A record for clients that follow the events: `kind` and `body` are those of the journal's row.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Record")]
 pub struct EventRecordJson {
     /// Its number among all changes since the daemon started. A client asks for the records after this number.
@@ -341,6 +342,7 @@ pub struct EventRecordJson {
 pub struct StateContext {
     /// The ID of the process that evaluated the cluster.
     pub process: String,
+    /// The cluster's configuration.
     pub cluster: WatchedCluster,
     /// Whether the cluster is simulated.
     pub simulated: bool,

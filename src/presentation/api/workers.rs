@@ -1,13 +1,14 @@
 //! The worker summary that every view shows.
 
 use defib_engine::observation::{self, WorkerNode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of worker names per list in the summary line.
 const MAX_LISTED_NAMES: usize = 4;
 
 /// The nodes that are not control plane nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Workers")]
 pub struct WorkersJson {
     /// How many there are.

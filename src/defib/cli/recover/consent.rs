@@ -8,7 +8,8 @@ use std::fmt;
 use std::time::Duration;
 
 use defib_engine::action::ActionClass;
-use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OfferedPlanJson, PauseEntry, UnblockConditionJson};
+use defib_journal::body::PauseEntry;
+use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OfferedPlanJson, UnblockConditionJson};
 use defib_presentation::report::finding_title;
 use tokio::time::Instant;
 

@@ -1,0 +1,77 @@
+//! The contents of a row that records an operator command.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// An operator command. Each kind of command has only some of the keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JournalCommand")]
+pub struct CommandBody {
+    /// The operator who issued it.
+    #[serde(rename = "by")]
+    pub operator: String,
+    /// The kind of command.
+    pub command: CommandKind,
+    /// The reason (pause).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Until when, Unix milliseconds (pause).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<i64>,
+    /// The command applied to all clusters (pause). `None` if an older version did not record this, so it may have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "all")]
+    pub all_clusters: Option<bool>,
+    /// The run that it started (recover).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<String>,
+    /// The playbook (ack, recover).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub playbook: Option<String>,
+    /// The node (ack, recover).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// The playbook's `for` was skipped (recover).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "waive_for")]
+    pub skip_wait: Option<bool>,
+    /// The time windows of the limits were skipped (recover).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "pass_limits")]
+    pub ignore_limits: Option<bool>,
+    /// The id of the machine's boot at that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "boot")]
+    pub boot_id: Option<String>,
+    /// The time since that boot, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "boot_ms")]
+    pub uptime_ms: Option<u64>,
+}
+
+/// The kinds of command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "JournalOrder")]
+pub enum CommandKind {
+    /// Automatic runs are suspended for a limited time.
+    Pause,
+    /// The pause has ended.
+    Resume,
+    /// An operator acknowledged what a playbook left unresolved on a node.
+    Ack,
+    /// A run was started.
+    Recover,
+    /// A value that this version does not know.
+    #[serde(untagged)]
+    #[schemars(title = "of a later version")]
+    Other(String),
+}
+
+impl Default for CommandKind {
+    /// The key is missing, or cannot be read.
+    fn default() -> CommandKind {
+        CommandKind::Other(String::new())
+    }
+}
