@@ -85,7 +85,7 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows can be told", release.commit);
 
         let opened = Journal::open(&dir, release.now).unwrap();
-        assert_eq!((opened.memory.damaged_intents.count, opened.memory.damaged_records.count), (0, 0));
+        assert_eq!((opened.loaded.damaged_intents.count, opened.loaded.damaged_records.count), (0, 0));
         let saved = restore::load_saved_state(&opened, None);
         let [reservation] = saved.reservations.as_slice() else { unreachable!("one restart was reserved") };
         assert_eq!(

@@ -1,8 +1,8 @@
 //! Clients for the components of a control plane.
 //!
-//! A client takes one request and returns the response or a [`defib_transport::ProbeError`]. One deadline covers everything, including
-//! the dial. The size of a response is limited. Each client connects to exactly one address, never through another
-//! node. Interpreting responses and scheduling probes is the job of `observe`.
+//! A client takes one request and returns the response or a [`defib_transport::ProbeError`]. One deadline covers
+//! everything, including the dial. The size of a response is limited. Each client connects to exactly one address,
+//! never through another node. Interpreting responses and scheduling probes is the job of `observe`.
 
 pub mod channel;
 pub mod cluster_api;

@@ -78,7 +78,7 @@ pub fn load_config_lenient(file: &Path) -> Option<Config> {
 #[derive(Debug)]
 pub struct ParsedConfig<'a> {
     /// Collects the errors.
-    pub walk: YamlReader<'a>,
+    pub reader: YamlReader<'a>,
     /// The possibly incomplete configuration; `None` if too little could be parsed.
     pub config: Option<Config>,
     /// The allowed playbooks of all clusters.
@@ -103,9 +103,9 @@ impl<'a> ParsedConfig<'a> {
         let reader = YamlReader::new(file, text);
         match parse_document(&reader, file, true) {
             Some((config, allowed, playbooks_position)) => {
-                ParsedConfig { walk: reader, config: Some(config), allowed, playbooks_position }
+                ParsedConfig { reader, config: Some(config), allowed, playbooks_position }
             }
-            None => ParsedConfig { walk: reader, config: None, allowed: Vec::new(), playbooks_position: None },
+            None => ParsedConfig { reader, config: None, allowed: Vec::new(), playbooks_position: None },
         }
     }
 
@@ -114,7 +114,7 @@ impl<'a> ParsedConfig<'a> {
     /// # Errors
     /// All errors, in file order.
     pub fn finish(self) -> Result<Config, YamlErrors> {
-        self.walk.finish(self.config)
+        self.reader.finish(self.config)
     }
 }
 

@@ -24,7 +24,7 @@ pub fn load_config(
     let draft = defib_config::ParsedConfig::new(file, &text);
     let playbooks = load(playbook_dir(&draft));
     if let Ok(playbooks) = &playbooks {
-        draft.allowed.iter().for_each(|allowed| validate_allowed_playbook(&draft.walk, allowed, playbooks));
+        draft.allowed.iter().for_each(|allowed| validate_allowed_playbook(&draft.reader, allowed, playbooks));
     }
     match (draft.finish(), playbooks) {
         (Ok(config), Ok(playbooks)) => Ok((config, playbooks)),
@@ -42,7 +42,7 @@ fn playbook_dir<'a>(draft: &'a defib_config::ParsedConfig<'_>) -> Option<&'a Pat
     let dir = draft.config.as_ref()?.playbooks_dir.as_deref()?;
     let Err(error) = std::fs::read_dir(dir) else { return Some(dir) };
     let text = format!("the folder {} cannot be read: {error}", dir.display());
-    draft.walk.error(draft.playbooks_position?, text);
+    draft.reader.error(draft.playbooks_position?, text);
     None
 }
 

@@ -7,8 +7,9 @@
 //! - A [`time::debounce::Debouncer`] decides when a finding opens and closes.
 //! - Open findings are grouped into [`incident`]s with a root cause.
 //! - Every [`check`] is evaluated for every [`playbook`] that a finding triggers.
-//! - If no check blocks it, a run requests fresh probes, makes a reservation in the [`safety::ledger`], waits until that is
-//!   durable, and is evaluated again. Then it returns an [`interface::event::StepPermit`]: a one-time permit for one action.
+//! - If no check blocks it, a run requests fresh probes, makes a reservation in the [`safety::ledger`], waits until
+//!   that is durable, and is evaluated again. Then it returns an [`interface::event::StepPermit`]: a one-time permit
+//!   for one action.
 //!
 //! [`state::route`] selects the API server to use while the VIP is down.
 //!

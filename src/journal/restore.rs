@@ -30,10 +30,10 @@ use super::{records, successors};
 /// Builds the state that the engine needs from earlier processes: every reservation that may count against a limit, the
 /// IDs in use, and the commands that may be in force. `boot` is the machine's current uptime.
 pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootTime>) -> SavedState {
-    let OpenedJournal { memory, opened_at: at, .. } = opened;
+    let OpenedJournal { loaded, opened_at: at, .. } = opened;
     // Without an uptime, a reservation's age comes from the wall clock. It is compared with the newest reservation,
     // too, so that a clock that is ahead does not hide any.
-    let newest = memory.intents.iter().map(|intent| UnixMs(intent.reserved_at_ms)).max();
+    let newest = loaded.intents.iter().map(|intent| UnixMs(intent.reserved_at_ms)).max();
     let oldest = newest.map_or(*at, |newest| newest.min(*at)).before(LONGEST_WINDOW);
     let still_counts = |intent: &&IntentRow| {
         let age = age_between(intent.reserved_boot.as_ref(), boot);
@@ -41,17 +41,17 @@ pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootTime>) -> Save
         intent.class != "harmless" && (is_recent || ledger::is_permanent(&intent.action))
     };
     let restore = |intent: &IntentRow| {
-        let run_finished = memory.finished_runs.contains(&(intent.cluster.clone(), intent.run.clone()));
+        let run_finished = loaded.finished_runs.contains(&(intent.cluster.clone(), intent.run.clone()));
         restore_reservation(intent, run_finished, boot)
     };
     let mut saved = SavedState {
-        reservations: memory.intents.iter().filter(still_counts).map(restore).collect(),
-        last_incident: memory.last_incident.clone(),
-        last_run: memory.last_run.clone(),
-        routes: memory.routes.iter().map(|(cluster, body)| (cluster.clone(), parse_route(body))).collect(),
+        reservations: loaded.intents.iter().filter(still_counts).map(restore).collect(),
+        last_incident: loaded.last_incident.clone(),
+        last_run: loaded.last_run.clone(),
+        routes: loaded.routes.iter().map(|(cluster, body)| (cluster.clone(), parse_route(body))).collect(),
         ..SavedState::default()
     };
-    for record in &memory.history {
+    for record in &loaded.history {
         apply_record(&mut saved, record, boot);
     }
     saved

@@ -41,7 +41,7 @@ pub struct Journal {
 #[derive(Debug)]
 pub struct OpenedJournal {
     pub journal: Journal,
-    pub memory: LoadedJournal,
+    pub loaded: LoadedJournal,
     /// The time at which the journal was opened.
     pub opened_at: UnixMs,
 }
@@ -135,7 +135,7 @@ impl Journal {
         check_loss(Some(&position))?;
         let interrupted =
             close_interrupted_intents(&mut connection, now).map_err(JournalError::sqlite("settle", &file))?;
-        let memory = LoadedJournal::load(&connection, interrupted).map_err(&read_error)?;
+        let loaded = LoadedJournal::load(&connection, interrupted).map_err(&read_error)?;
         prune::prune(&mut connection, &limits).map_err(JournalError::sqlite("prune", &file))?;
         writer::checkpoint_wal(&connection).map_err(JournalError::sqlite("write to", &file))?;
         if let Some(marker) = &marker {
@@ -150,7 +150,7 @@ impl Journal {
             .spawn(move || writer.run())
             .map_err(JournalError::io("start the writer of", &file))?;
         let journal = Journal { file, jobs: Some(sender), writer: Some(writer), _lock: lock };
-        Ok(OpenedJournal { journal, memory, opened_at: now })
+        Ok(OpenedJournal { journal, loaded, opened_at: now })
     }
 
     /// Returns the path of the database file.

@@ -1,8 +1,8 @@
 //! Fuzz targets for every input from operators, files or the network. Each asserts what must hold for any input: no
 //! panic, a result within the documented bounds, and an error with a location.
 //!
-//! Shared by `tests/bad_input/main.rs`, which mutates valid input in every test run, and `tests/fuzz`, which runs for as
-//! long as it is allowed to.
+//! Shared by `tests/bad_input/main.rs`, which mutates valid input in every test run, and `tests/fuzz`, which runs for
+//! as long as it is allowed to.
 
 use std::io::{BufReader, Write};
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! Tests notifications with a real daemon: across kills, despite hanging receivers, and through a real Alertmanager.
 
 mod access;
+mod acknowledge;
 mod chats;
 mod rename;
-mod seen;
 mod services;
 
 use std::collections::{BTreeMap, BTreeSet};

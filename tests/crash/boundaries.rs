@@ -108,7 +108,7 @@ fn truncated_wal_opens_with_its_complete_transactions() {
                 panic!("cut after frame {frame} and {extra} bytes: {error}");
             });
             // A reservation is never in the log alone, and a longer log never shows fewer records.
-            let steps: Vec<_> = opened.memory.intents.iter().map(|intent| intent.outcome).collect();
+            let steps: Vec<_> = opened.loaded.intents.iter().map(|intent| intent.outcome).collect();
             assert_eq!(steps, [Some(Row::Unknown)], "frame {frame}");
             drop(opened);
             let count = JournalReader::open(&copy).unwrap().recent_records(100, None, &["ending"]).unwrap().rows.len();

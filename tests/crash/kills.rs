@@ -34,9 +34,9 @@ fn as_writer() {
     let Some(dir) = std::env::var_os("KILLS_FOLDER").map(PathBuf::from) else { return };
     let ack_path = dir.join("answered");
     let opened = Journal::open(&dir.join("journal"), UnixMs(BASE_MS)).unwrap();
-    let memory = &opened.memory;
-    assert_eq!((memory.damaged_intents.count, memory.damaged_records.count), (0, 0), "no row is damaged");
-    assert!(memory.interrupted.len() <= 1, "it waits for each answer");
+    let loaded = &opened.loaded;
+    assert_eq!((loaded.damaged_intents.count, loaded.damaged_records.count), (0, 0), "no row is damaged");
+    assert!(loaded.interrupted.len() <= 1, "it waits for each answer");
     let saved = restore::load_saved_state(&opened, Some(&current_boot()));
     let spent: BTreeSet<&str> = saved.reservations.iter().map(|reservation| reservation.run.as_str()).collect();
     let acks = std::fs::read_to_string(&ack_path).unwrap_or_default();
@@ -53,7 +53,7 @@ fn as_writer() {
 
     let mut ack_log = std::fs::OpenOptions::new().append(true).create(true).open(&ack_path).unwrap();
     println!("\nfound {}", spent.len());
-    for number in memory.last_run.get("prod").copied().unwrap_or(0) + 1.. {
+    for number in loaded.last_run.get("prod").copied().unwrap_or(0) + 1.. {
         let run = format!("R-{number}");
         let intent = IntentRow {
             step: format!("prod/{run}/1"),

@@ -256,7 +256,7 @@ fn run_driver(config: &ChildConfig) {
         if config.pauses_at_s == Some(s) {
             let cluster = Some(CLUSTER.to_owned());
             let reason = "maintenance".to_owned();
-            let request = OperatorAction::Pause { cluster, reason, for_: Duration::from_secs(3_600) };
+            let request = OperatorAction::Pause { cluster, reason, duration: Duration::from_secs(3_600) };
             events.push(EngineEvent::CommandReceived(Asked { id: 1, by: "somebody@here".to_owned(), kind: request }));
         }
         driver.run_turn(events, now(s));

@@ -13,10 +13,11 @@ mod daemon;
 mod dashboard;
 mod detect;
 mod drill;
+mod etcd_quota;
 mod grafana;
 mod healthy;
 mod isolation;
-mod labs;
+mod lab_pool;
 mod leader;
 mod load_balancer;
 mod metrics;
@@ -27,18 +28,17 @@ mod reboot;
 mod reference_clients;
 mod replace;
 mod snapshot;
-mod space;
-mod stand_in;
 mod starved;
 mod support;
 mod talos;
+mod talos_client;
+mod talos_reference_node;
 mod teardown;
 mod traffic;
-mod wire;
 mod workers;
 
 use defib_lab::Lab;
-use labs::{CaseKind, LabPool};
+use lab_pool::{CaseKind, LabPool};
 use libtest_mimic::{Arguments, Trial};
 use support::E2eContext;
 
@@ -46,11 +46,11 @@ type TestCase = (&'static str, fn(&E2eContext));
 
 /// These cases break and restart nothing, so the lab is not healed between them.
 const READ_ONLY: &[TestCase] = &[
-    ("wire::versions_services_and_containers_are_read_from_real_parts", wire::reads_node_state),
-    ("wire::a_reader_may_not_restart", wire::reader_may_not_restart),
-    ("wire::talos_refuses_to_restart_etcd", wire::etcd_is_not_restarted),
-    ("wire::a_stranger_is_turned_away_at_the_first_call", wire::rejects_foreign_certificate),
-    ("wire::the_kubelet_log_is_bounded_and_read", wire::kubelet_log),
+    ("talos_client::versions_services_and_containers_are_read_from_real_parts", talos_client::reads_node_state),
+    ("talos_client::a_reader_may_not_restart", talos_client::reader_may_not_restart),
+    ("talos_client::talos_refuses_to_restart_etcd", talos_client::etcd_is_not_restarted),
+    ("talos_client::a_stranger_is_turned_away_at_the_first_call", talos_client::rejects_foreign_certificate),
+    ("talos_client::the_kubelet_log_is_bounded_and_read", talos_client::kubelet_log),
     ("figures::etcd_machines_and_credentials_tell_theirs", metrics::all_metrics_are_read),
     ("check::a_healthy_cluster_is_healthy", check::healthy),
     ("check::nothing_is_known_where_no_credential_can_be_read", check::without_credentials),
@@ -73,13 +73,13 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("workers::half_of_two_hundred_are_lost", workers::half_of_two_hundred),
     ("replace::a_corrupt_member_joins_anew_by_a_persons_word", replace::replaces_corrupt_member),
     ("reboot::a_call_reboots_one_machine", reboot::via_rpc),
-    ("wire::a_restart_without_its_caller_leaves_the_kubelet_stopped", wire::restart_without_its_caller),
-    ("wire::a_silent_etcd_is_silent_through_talos", wire::etcd_through_talos),
+    ("talos_client::a_restart_without_its_caller_leaves_the_kubelet_stopped", talos_client::restart_without_its_caller),
+    ("talos_client::a_silent_etcd_is_silent_through_talos", talos_client::etcd_through_talos),
     ("healthy::a_cluster_without_talos_stays_healthy", healthy::without_talos),
     ("judges::taloss_client_understands_every_call", reference_clients::every_call),
     ("judges::talosctl_works_of_one_node", reference_clients::talosctl_commands),
     ("judges::a_first_talosconfig_is_enough", reference_clients::first_talosconfig),
-    ("stand_in::a_node_of_taloss_own_is_read_and_restarted", stand_in::is_read_and_restarted),
+    ("talos_reference_node::a_node_of_taloss_own_is_read_and_restarted", talos_reference_node::is_read_and_restarted),
     ("proxmox::a_machine_is_reset_and_started", proxmox::tasks_affect_machine),
     ("figures::a_clock_that_is_off_is_seen", metrics::skewed_clock),
     ("figures::a_starved_machine_shows_stolen_time", metrics::starved_machine),
@@ -97,7 +97,7 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("playbooks::a_hung_api_server_is_restarted", playbooks::hung_apiserver),
     ("playbooks::a_talosconfig_alone_is_enough_to_act", playbooks::acts_with_talosconfig_only),
     ("leader::it_is_handed_over_once", leader::moves_leader),
-    ("space::a_full_etcd_takes_writes_again", space::reclaims_space),
+    ("etcd_quota::a_full_etcd_takes_writes_again", etcd_quota::reclaims_space),
     ("proxmox::a_machine_that_stands_still_is_woken", proxmox::resumes_paused_vm),
     ("proxmox::a_machine_that_crashed_is_started", proxmox::restarts_crashed_vm),
     ("reboot::a_person_has_one_machine_rebooted", reboot::via_operator_request),

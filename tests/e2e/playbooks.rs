@@ -9,7 +9,7 @@ use defib_lab::{LabComponent, LabFault, LabNode};
 
 use crate::grafana::Prometheus;
 use crate::support::{E2eContext, TestConfig, wait_until};
-use crate::wire::{TIMEOUT, deadline, leave_kubelet_stopped, talos_client};
+use crate::talos_client::{TIMEOUT, deadline, leave_kubelet_stopped, talos_client};
 
 async fn running_apiserver(talos: &TalosClient) -> Option<PodContainer> {
     let containers = talos.containers(TIMEOUT).await.ok()?;

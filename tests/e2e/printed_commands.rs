@@ -1,4 +1,5 @@
-//! Runs the rules' suggested read-only commands in a shell on a real cluster. `tests/commands/main.rs` checks all commands.
+//! Runs the rules' suggested read-only commands in a shell on a real cluster. `tests/commands/main.rs` checks all
+//! commands.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,7 +9,7 @@ use defib_lab::LabNode;
 use defib_lab::layout::VIP;
 
 use crate::support::E2eContext;
-use crate::wire::{TIMEOUT, talos_client};
+use crate::talos_client::{TIMEOUT, talos_client};
 
 /// On real Talos. Its containers have no time server, no scheduler and no watchdog.
 pub(crate) fn on_talos(stage: &E2eContext) {

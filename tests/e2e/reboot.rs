@@ -11,7 +11,7 @@ use defib_transport::ProbeError;
 
 use crate::metrics::machine_metrics;
 use crate::support::{E2eContext, wait_until};
-use crate::wire::{TIMEOUT, deadline, talos_client};
+use crate::talos_client::{TIMEOUT, deadline, talos_client};
 
 /// The time for a node to come back, on a busy machine.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);

@@ -17,7 +17,7 @@ use defib_transport::credential_cache::CredentialCache;
 use serde_json::{Value, json};
 
 use crate::support::{DEFIB_BIN, E2eContext, TestConfig, wait_until};
-use crate::wire::{TIMEOUT, deadline};
+use crate::talos_client::{TIMEOUT, deadline};
 
 /// The gRPC service, the method, its request as JSON, and the code and message that a real Talos returns.
 type ExpectedCall = (&'static str, &'static str, Value, &'static str, &'static str);

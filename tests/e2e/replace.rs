@@ -12,7 +12,7 @@ use defib_lab::fault::LabFault;
 use defib_lab::{LabComponent, LabNode};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, GetOptions};
 
-use crate::space::EtcdTestClient;
+use crate::etcd_quota::EtcdTestClient;
 use crate::support::{E2eContext, TestConfig, wait_until};
 
 const NODE: LabNode = LabNode::Cp3;

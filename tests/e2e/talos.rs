@@ -8,7 +8,7 @@ use defib_lab::{LabComponent, LabFault, LabNode, status};
 
 use crate::healthy::assert_stays_healthy;
 use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
-use crate::{playbooks, printed_commands, wire};
+use crate::{playbooks, printed_commands, talos_client};
 
 /// The time for the VIP to move, or for the API server to come back by itself, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -33,7 +33,7 @@ pub(crate) fn real_nodes(stage: &E2eContext) {
     assert!(daemon.terminate().success());
     check_worker_queries(stage);
     printed_commands::on_talos(stage);
-    wire::watch_reports_exited_container(stage);
+    talos_client::watch_reports_exited_container(stage);
     check_vip_leaves_dead_apiserver(stage);
     playbooks::start_kubelet_with_talosconfig_only(stage);
 }
@@ -47,12 +47,13 @@ fn check_worker_queries(stage: &E2eContext) {
     };
     let before = by_talosctl();
     let version = stage.in_ops(async || {
-        let talos = wire::talos_client(stage, LabNode::Cp1, "reader").proxying_to(LabNode::Cp3.address().into());
-        assert_eq!(talos.identity(wire::TIMEOUT).await.unwrap().host_name, "cp3");
-        let (total, available) = talos.memory(wire::TIMEOUT).await.unwrap();
+        let talos =
+            talos_client::talos_client(stage, LabNode::Cp1, "reader").proxying_to(LabNode::Cp3.address().into());
+        assert_eq!(talos.identity(talos_client::TIMEOUT).await.unwrap().host_name, "cp3");
+        let (total, available) = talos.memory(talos_client::TIMEOUT).await.unwrap();
         assert!(0 < available && available < total, "{available} of {total}");
-        assert!(talos.boot_time(wire::TIMEOUT).await.unwrap() > 0);
-        talos.node_status_version("cp3", wire::TIMEOUT).await.unwrap()
+        assert!(talos.boot_time(talos_client::TIMEOUT).await.unwrap() > 0);
+        talos.node_status_version("cp3", talos_client::TIMEOUT).await.unwrap()
     });
     assert!(before.is_some() && (before..=by_talosctl()).contains(&version), "{before:?}, {version:?}");
 }

@@ -49,7 +49,7 @@ impl FallbackMetrics {
     }
 
     /// Records whether the listener accepts connections.
-    pub(super) fn listening(&self, listening: bool) {
+    pub(super) fn set_listening(&self, listening: bool) {
         gauge!(LISTENING, "cluster" => self.cluster.clone()).set(if listening { 1.0 } else { 0.0 });
     }
 

@@ -163,7 +163,7 @@ async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
     let health = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, &fallback.cluster);
     let on_failure = |error: std::io::Error| {
         health.report(Some(format!("it cannot listen on {}: {error}", fallback.listen)));
-        fallback.metrics.listening(false);
+        fallback.metrics.set_listening(false);
         tracing::error!(cluster = fallback.cluster, listen = %fallback.listen, %error, "the lifeline cannot listen");
     };
     let listener = bind_with_retry(fallback.listen, on_failure).await;
@@ -173,7 +173,7 @@ async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
             "the lifeline is reachable from outside; TLS goes through to the API servers untouched"
         );
     }
-    fallback.metrics.listening(true);
+    fallback.metrics.set_listening(true);
     listener
 }
 

@@ -37,7 +37,7 @@ const PROOFS: &[(&str, PlaybookProof)] = &[
     (
         "reclaim-space",
         PlaybookProof::LabTested {
-            test: "space::a_full_etcd_takes_writes_again",
+            test: "etcd_quota::a_full_etcd_takes_writes_again",
             success_rate: "once in every `make test-lab`",
         },
     ),

@@ -27,7 +27,7 @@ pub(super) struct PauseArgs {
     reason: String,
     /// For how long, such as 30m or 2h; 7 days at most
     #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = super::parse_duration)]
-    for_: Duration,
+    duration: Duration,
     /// Only this cluster; all where none is named
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -125,7 +125,7 @@ fn parse_reason(text: &str) -> Result<String, String> {
 }
 
 pub(super) fn pause(args: PauseArgs, config: &Config) -> CliExit {
-    let for_ms = u64::try_from(args.for_.as_millis()).unwrap_or(u64::MAX);
+    let for_ms = u64::try_from(args.duration.as_millis()).unwrap_or(u64::MAX);
     let request = CommandRequest {
         cluster: args.cluster,
         reason: Some(args.reason),

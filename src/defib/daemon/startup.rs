@@ -75,24 +75,24 @@ impl DaemonStartup {
             );
         }
         let saved = restore::load_saved_state(&opened, boot.as_ref());
-        let OpenedJournal { journal, memory, .. } = opened;
-        for intent in &memory.interrupted {
+        let OpenedJournal { journal, loaded, .. } = opened;
+        for intent in &loaded.interrupted {
             let step = &intent.step;
             let action = &intent.action;
             let node = &intent.node;
             tracing::warn!(step, action, node, "interrupted: unknown, and spent");
         }
-        let damaged = memory.describe_damage();
+        let damaged = loaded.describe_damage();
         if let Some(rows) = &damaged {
             let journal = journal.file().display();
             tracing::error!(%journal, "rows are damaged: {rows}; intents among them stay spent");
         }
         DaemonStartup {
-            interrupted: memory.interrupted.into_iter().map(|intent| intent.step).collect(),
-            unfinished_runs: memory.unfinished_runs.iter().map(|(cluster, run)| format!("{cluster}/{run}")).collect(),
+            interrupted: loaded.interrupted.into_iter().map(|intent| intent.step).collect(),
+            unfinished_runs: loaded.unfinished_runs.iter().map(|(cluster, run)| format!("{cluster}/{run}")).collect(),
             damaged,
             last_alive_ms,
-            ..DaemonStartup::new(Ok(journal), (saved, memory.machines), config, clock)
+            ..DaemonStartup::new(Ok(journal), (saved, loaded.machines), config, clock)
         }
     }
 }

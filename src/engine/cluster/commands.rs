@@ -178,8 +178,8 @@ impl ClusterEngine {
             let OperatorCommand { id, by, kind: request } = command;
             let by = sanitize_text(&by);
             let result = match request {
-                OperatorAction::Pause { reason, for_, cluster } => {
-                    self.pause(&by, &reason, for_, cluster.is_none(), poll)
+                OperatorAction::Pause { reason, duration, cluster } => {
+                    self.pause(&by, &reason, duration, cluster.is_none(), poll)
                 }
                 OperatorAction::Resume { .. } => self.resume(),
                 OperatorAction::Ack { playbook, node, .. } => self.ack(playbook, node, now),
@@ -204,7 +204,7 @@ impl ClusterEngine {
         &mut self,
         by: &str,
         reason: &str,
-        for_: std::time::Duration,
+        duration: std::time::Duration,
         all_clusters: bool,
         poll: &PollContext,
     ) -> Result<(RecordedCommand, String), CommandReply> {
@@ -213,23 +213,23 @@ impl ClusterEngine {
         if reason.is_empty() {
             return Err(CommandReply::Refused("a pause needs a reason".to_owned()));
         }
-        if for_.is_zero() || for_ > MAX_PAUSE {
+        if duration.is_zero() || duration > MAX_PAUSE {
             return Err(CommandReply::Refused(format!(
                 "a pause lasts at most {}, not {}",
                 HumanDuration(MAX_PAUSE),
-                HumanDuration(for_)
+                HumanDuration(duration)
             )));
         }
         // Do not shorten a longer pause that someone relies on.
         if let Some(paused) = &self.commands.paused
-            && paused.ends_at > now.mono + for_
+            && paused.ends_at > now.mono + duration
         {
             let by = &paused.pause.by;
             let remaining = HumanDuration(paused.ends_at.since(now.mono));
             let text = format!("{by} paused {} already, for {remaining} more: {}", self.id, paused.pause.reason);
             return Err(CommandReply::Refused(format!("{text}; resume first where that is to end sooner")));
         }
-        let until = poll.batch.timestamp.after(for_);
+        let until = poll.batch.timestamp.after(duration);
         let pause = ClusterPause {
             kind: PauseKind::Command,
             by: by.to_owned(),
@@ -238,9 +238,9 @@ impl ClusterEngine {
             until: Some(until),
             blocks_from: ActionClass::Harmless,
         };
-        self.commands.paused = Some(CommandPause { pause, ends_at: now.mono + for_, applied_at: now.mono });
+        self.commands.paused = Some(CommandPause { pause, ends_at: now.mono + duration, applied_at: now.mono });
         self.history.ledger.record_pause();
-        let text = format!("{} is paused for {}: nothing is started by itself", self.id, HumanDuration(for_));
+        let text = format!("{} is paused for {}: nothing is started by itself", self.id, HumanDuration(duration));
         Ok((RecordedCommand::Pause { reason, until, all_clusters }, text))
     }
 

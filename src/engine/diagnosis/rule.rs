@@ -20,8 +20,8 @@ pub struct DiagnosisRule {
     /// What is wrong, as a plain sentence. Rendered with [`TemplateVars`].
     pub title: &'static str,
     /// What an operator can do, one action per line, with the command. Rendered with [`TemplateVars`];
-    /// `tests/commands/main.rs` runs each command against its real binary. A step that applies only to some versions names
-    /// them.
+    /// `tests/commands/main.rs` runs each command against its real binary. A step that applies only to some versions
+    /// names them.
     pub next_steps: &'static [&'static str],
     /// The steps for machines that do not run Talos. Empty if `next_steps` applies there too, or if the finding cannot
     /// open there.

@@ -36,7 +36,7 @@ pub enum OperatorAction {
         /// Required.
         reason: String,
         /// More than zero, at most [`crate::safety::pause::MAX_PAUSE`].
-        for_: Duration,
+        duration: Duration,
     },
     /// Ends a pause.
     Resume {

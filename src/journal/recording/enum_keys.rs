@@ -206,7 +206,7 @@ variants! {
     }
     RegressionKind { Voters { before: "before", remaining: "left" }: "Voters", ApiAvailability: "Service" }
     OperatorAction {
-        Pause { cluster: "cluster", reason: "reason", for_: "for_" }: "Pause",
+        Pause { cluster: "cluster", reason: "reason", duration: "for_" }: "Pause",
         Resume { cluster: "cluster" }: "Resume",
         Ack { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
         Preview(request: "recover"): "Preview",

@@ -65,7 +65,7 @@ fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
     drop(connection);
     let opened = open_journal(dir.path());
     assert_eq!(
-        (opened.memory.damaged_intents.count, opened.memory.intents[0].outcome),
+        (opened.loaded.damaged_intents.count, opened.loaded.intents[0].outcome),
         (1, Some(IntentOutcome::Unknown))
     );
     let reader = JournalReader::open(dir.path()).unwrap();
@@ -104,7 +104,7 @@ fn bit_flip_is_reported_and_intent_still_counts_toward_limits() {
         damaged[offset_of(needle)] ^= bit;
         fs::write(dir.path().join(JOURNAL_FILE), &damaged).unwrap();
         let opened = open_journal(dir.path());
-        let found = (opened.memory.damaged_intents.count, opened.memory.damaged_records.count);
+        let found = (opened.loaded.damaged_intents.count, opened.loaded.damaged_records.count);
         assert_eq!(found, bad, "{needle}");
         assert_eq!(restore::load_saved_state(&opened, None).reservations.len(), 1, "{needle}: it stays spent");
         let reader = JournalReader::open(dir.path()).unwrap();
@@ -126,6 +126,6 @@ fn outcome_does_not_hide_corrupt_intent() {
     write_batch(&opened.journal, outcome_batch("s1")).unwrap();
     drop((opened, connection));
     // The next start closes the intact open intent.
-    assert_eq!(open_journal(dir.path()).memory.damaged_intents, UnreadableRows { count: 1, newest: vec![1] });
-    assert_eq!(open_journal(dir.path()).memory.damaged_intents, UnreadableRows { count: 1, newest: vec![1] });
+    assert_eq!(open_journal(dir.path()).loaded.damaged_intents, UnreadableRows { count: 1, newest: vec![1] });
+    assert_eq!(open_journal(dir.path()).loaded.damaged_intents, UnreadableRows { count: 1, newest: vec![1] });
 }

@@ -93,8 +93,8 @@ fn writes_fail_after_files_are_removed_or_replaced() {
         // The next start either recovers both durable entries or refuses to open until an operator intervenes.
         match Journal::open(dir.path(), NOW) {
             Ok(next) => {
-                assert!(next.memory.intents.iter().any(|intent| intent.step == "s1"), "{case}");
-                assert_eq!(next.memory.history.len(), 1, "{case}");
+                assert!(next.loaded.intents.iter().any(|intent| intent.step == "s1"), "{case}");
+                assert_eq!(next.loaded.history.len(), 1, "{case}");
             }
             Err(JournalError::Lost { .. } | JournalError::Corrupt { .. }) => {}
             Err(error) => unreachable!("{case}: {error}"),
@@ -140,7 +140,7 @@ fn lost_journal_requires_operator_acknowledgement() {
 
     // The current journal is accepted without an acknowledgement.
     fs::write(&file, &current).unwrap();
-    assert_eq!(open_journal(dir.path()).memory.intents.len(), 2);
+    assert_eq!(open_journal(dir.path()).loaded.intents.len(), 2);
     assert_eq!(Journal::acknowledge_loss(dir.path(), NOW, "kim@ops1").unwrap(), None);
 
     // An operator can also continue without it, once. After that, the old copy is never accepted as the journal again.
@@ -148,7 +148,7 @@ fn lost_journal_requires_operator_acknowledgement() {
     let loss = Journal::acknowledge_loss(dir.path(), NOW, "kim@ops1").unwrap();
     assert_eq!(loss, Some(JournalLoss::Outdated { writes: 2, marked: 3 }));
     let opened = open_journal(dir.path());
-    assert_eq!(opened.memory.intents.len(), 1);
+    assert_eq!(opened.loaded.intents.len(), 1);
     write_batch(&opened.journal, intent_batch(vec![intent_row("s3", NOW.0)])).unwrap();
     drop(opened);
     let page = JournalReader::open(dir.path()).unwrap().recent_records(1, None, &["journal"]).unwrap();

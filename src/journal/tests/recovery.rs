@@ -11,14 +11,14 @@ use super::*;
 fn intents_survive_reopening() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    assert!(opened.memory.intents.is_empty() && opened.memory.interrupted.is_empty());
+    assert!(opened.loaded.intents.is_empty() && opened.loaded.interrupted.is_empty());
     write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
     write_batch(&opened.journal, outcome_batch("s1")).unwrap();
     drop(opened);
 
     let opened = open_journal(dir.path());
-    assert!(opened.memory.interrupted.is_empty());
-    let row = &opened.memory.intents[0];
+    assert!(opened.loaded.interrupted.is_empty());
+    let row = &opened.loaded.intents[0];
     assert_eq!((row.outcome, row.detail.as_deref()), (Some(IntentOutcome::Done), Some("ok")));
     assert_eq!(row.ended_at_ms, Some(NOW.0));
 }
@@ -57,7 +57,7 @@ fn unfinished_run_is_reported_to_next_process_only() {
     let start = || run_record("", "start", "");
     let unfinished_runs = |opened: &OpenedJournal| {
         opened
-            .memory
+            .loaded
             .unfinished_runs
             .iter()
             .map(|(cluster, run)| format!("{cluster}/{run}"))
@@ -173,17 +173,17 @@ fn crash_leaves_counted_intent_with_unknown_outcome() {
     let copy = crash_copy(live.path());
 
     let reopened = open_journal(copy.path());
-    assert_eq!(reopened.memory.interrupted.len(), 1);
-    assert_eq!(reopened.memory.intents, reopened.memory.interrupted);
-    assert_eq!(reopened.memory.interrupted[0].outcome, Some(IntentOutcome::Unknown));
-    assert_eq!(reopened.memory.interrupted[0].reserved_at_ms, NOW.0 - 5_000);
-    assert!(reopened.memory.interrupted[0].detail.as_deref().unwrap().contains("ended before"));
+    assert_eq!(reopened.loaded.interrupted.len(), 1);
+    assert_eq!(reopened.loaded.intents, reopened.loaded.interrupted);
+    assert_eq!(reopened.loaded.interrupted[0].outcome, Some(IntentOutcome::Unknown));
+    assert_eq!(reopened.loaded.interrupted[0].reserved_at_ms, NOW.0 - 5_000);
+    assert!(reopened.loaded.interrupted[0].detail.as_deref().unwrap().contains("ended before"));
     // A late outcome does not change an intent that was already closed.
     assert!(
         matches!(write_batch(&reopened.journal, outcome_batch("s1")), Err(JournalError::NoIntent(step)) if step == "s1")
     );
     drop(reopened);
-    assert!(open_journal(copy.path()).memory.interrupted.is_empty());
+    assert!(open_journal(copy.path()).loaded.interrupted.is_empty());
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn interrupted_steps_are_reported_until_next_start_record() {
     let copy = crash_copy(live.path());
 
     let steps =
-        |opened: &OpenedJournal| opened.memory.interrupted.iter().map(|row| row.step.clone()).collect::<Vec<_>>();
+        |opened: &OpenedJournal| opened.loaded.interrupted.iter().map(|row| row.step.clone()).collect::<Vec<_>>();
     assert_eq!(steps(&open_journal(copy.path())), ["s1"]);
     let reopened = open_journal(copy.path());
     assert_eq!(steps(&reopened), ["s1"], "the first told nobody");

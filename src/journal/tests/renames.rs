@@ -263,11 +263,11 @@ fn a_host_name_stays_with_the_address_or_else_with_the_name() {
     for (after, is_retained) in [("a/x@1", true), ("b/n@1", true), ("a/x@2", true), ("a/n@2", false)] {
         let mut fixture = JournalFixture::new("a/x@1");
         fixture.restart();
-        let known = fixture.opened.as_ref().unwrap().memory.machines[0].clone();
+        let known = fixture.opened.as_ref().unwrap().loaded.machines[0].clone();
         let named = KnownMachine { host_name: Some("talos-7f1".to_owned()), ..known };
         fixture.write(WriteBatch { watched: Some((NOW.0, vec![named])), ..WriteBatch::default() }).configure(after);
         fixture.restart();
-        let host_name = fixture.opened.unwrap().memory.machines.remove(0).host_name;
+        let host_name = fixture.opened.unwrap().loaded.machines.remove(0).host_name;
         assert_eq!(host_name.as_deref(), is_retained.then_some("talos-7f1"), "{after}");
     }
 }
@@ -318,7 +318,7 @@ fn a_journal_of_format_4_without_uuids_opens() {
     fixture.restart();
     fixture.configure("a/x@1#1").configure("b/x@1");
     assert_eq!(fixture.restrictions(), "b paused 2");
-    assert_eq!(fixture.opened.unwrap().memory.machines[0].uuids.len(), 1);
+    assert_eq!(fixture.opened.unwrap().loaded.machines[0].uuids.len(), 1);
 }
 
 #[test]

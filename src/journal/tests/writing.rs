@@ -90,7 +90,7 @@ fn full_disk_rejects_whole_batches_and_keeps_earlier_ones() {
     drop(opened);
     // With space available again, the journal works and contains nothing of the rejected batch.
     let opened = open_journal(dir.path());
-    assert_eq!(opened.memory.intents.len(), written);
+    assert_eq!(opened.loaded.intents.len(), written);
     write_batch(&opened.journal, record_batch(vec![large()])).unwrap();
 }
 
@@ -110,7 +110,7 @@ fn rejects_oversized_body_and_truncates_long_detail() {
     };
     write_batch(&opened.journal, WriteBatch { outcomes: vec![long], ..WriteBatch::default() }).unwrap();
     drop(opened);
-    assert_eq!(open_journal(dir.path()).memory.intents[0].detail.as_deref().unwrap().len(), 4_096);
+    assert_eq!(open_journal(dir.path()).loaded.intents[0].detail.as_deref().unwrap().len(), 4_096);
 }
 
 #[test]

@@ -92,8 +92,8 @@ pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Res
     match action {
         "pause" => {
             let reason = field("reason").ok_or("a pause needs a reason: who reads this at night wants to know why")?;
-            let for_ = parse_duration(form.get("for"))?;
-            Ok(OperatorAction::Pause { cluster: Some(cluster), reason, for_ })
+            let duration = parse_duration(form.get("for"))?;
+            Ok(OperatorAction::Pause { cluster: Some(cluster), reason, duration })
         }
         "resume" => Ok(OperatorAction::Resume { cluster: Some(cluster) }),
         "recover" => {
@@ -162,10 +162,10 @@ mod tests {
         assert!(parse("for=30m&reason=+").unwrap_err().contains("reason"));
         assert!(parse("reason=x").unwrap_err().contains("for how long"));
         assert!(parse("reason=x&for=soon").unwrap_err().contains("soon"));
-        let for_ = Duration::from_secs(1800);
+        let duration = Duration::from_secs(1800);
         assert_eq!(
             parse("reason=x&for=30m"),
-            Ok(OperatorAction::Pause { cluster: Some("prod".into()), reason: "x".into(), for_ })
+            Ok(OperatorAction::Pause { cluster: Some("prod".into()), reason: "x".into(), duration })
         );
     }
 

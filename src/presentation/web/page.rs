@@ -40,10 +40,10 @@ use defib_journal::{DailyUptime, RecordRow};
 pub(super) use findings::page as findings;
 pub(super) use forms::FormToken;
 pub(super) use incident::page as incident;
-pub(super) use layout::message_page as message;
+pub(super) use layout::message_page;
 use maud::{Markup, html};
-pub(super) use overview::{DaysByCluster, page as overview, page_update as all};
-pub(super) use recovery::page as review;
+pub(super) use overview::{DaysByCluster, page as overview, page_update as overview_update};
+pub(super) use recovery::page as recovery_review;
 
 use super::archive::SharedPostmortem;
 use super::history::TimeWindow;

@@ -3,12 +3,16 @@
 //! | request | answer |
 //! |---|---|
 //! | `GET /api/v1/status[?cluster=NAME]` | what is known: a list of `api::ClusterStateJson` |
-//! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not: an `api::CommandResponse` |
+//! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not: an `api::CommandResponse`
+//! |
 //! | `GET /api/v1/history[?after=REVISION]` | the latest records: a list of `api::EventRecordJson`, 500 at most |
 //! | `GET /api/v1/events[?after=REVISION]` | the same as it happens: server-sent events `status`, `record`, `beat` |
-//! | `POST /api/v1/{recover,pause,resume,ack}` | a command as JSON; answered by an `api::CommandResponse` once it is durable |
-//! | `POST /api/v1/reload` | loads the configuration anew: an `api::CommandResponse` once it is in force; only over the socket |
-//! | `POST /api/v1/dashboard` | a link that lets a browser act, as an `api::CommandResponse`'s text; only over the socket |
+//! | `POST /api/v1/{recover,pause,resume,ack}` | a command as JSON; answered by an `api::CommandResponse` once it is
+//! durable |
+//! | `POST /api/v1/reload` | loads the configuration anew: an `api::CommandResponse` once it is in force; only over the
+//! socket |
+//! | `POST /api/v1/dashboard` | a link that lets a browser act, as an `api::CommandResponse`'s text; only over the
+//! socket |
 //!
 //! A command is a JSON object. Slow responses are built off the server's event loop (`workers`). Authorization happens
 //! elsewhere: the file mode protects the socket, and the TCP listener's guard runs before [`handle_get`].
@@ -136,7 +140,7 @@ fn parse_command(hub: &StatusHub, name: &str, request: CommandRequest) -> Result
         "pause" => OperatorAction::Pause {
             cluster: request.cluster,
             reason: required("a reason", request.reason)?,
-            for_: Duration::from_millis(request.for_ms.ok_or("for how long is missing")?),
+            duration: Duration::from_millis(request.for_ms.ok_or("for how long is missing")?),
         },
         "resume" => OperatorAction::Resume { cluster: request.cluster },
         "ack" => OperatorAction::Ack {

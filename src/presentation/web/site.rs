@@ -281,7 +281,7 @@ impl DashboardSite {
     }
 
     fn message_page(&self, title: &str, text: &str, back: &str) -> String {
-        page::message(title, text, back, self.hub.settings().simulated)
+        page::message_page(title, text, back, self.hub.settings().simulated)
     }
 
     /// A one-line plain-text error, for requests that do not come from the dashboard's pages.
@@ -342,7 +342,7 @@ impl DashboardSite {
         let site = Arc::clone(&self);
         let render = move || {
             if view.cluster.is_empty() {
-                Some(page::all(&site.tabs(), &site.uptime_days(), site.age()))
+                Some(page::overview_update(&site.tabs(), &site.uptime_days(), site.age()))
             } else {
                 site.with_page_context(&view, |ctx| page::cluster_update(&PageContext { live: true, ..ctx }))
             }
@@ -413,7 +413,13 @@ impl DashboardSite {
         let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
         html_response(
             StatusCode::OK,
-            page::review((watched, &*config), (&tabs, age), status.as_deref(), (preview, options), token.as_ref()),
+            page::recovery_review(
+                (watched, &*config),
+                (&tabs, age),
+                status.as_deref(),
+                (preview, options),
+                token.as_ref(),
+            ),
         )
     }
 

@@ -161,8 +161,8 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let mut first = TestDaemon::start(dir.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
             first.observe(("a", "x"), ProbeKind::MachineIdentity, talos_identity("x"));
-            let for_ = std::time::Duration::from_secs(3_600);
-            let request = OperatorAction::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), for_ };
+            let duration = std::time::Duration::from_secs(3_600);
+            let request = OperatorAction::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), duration };
             first.driver.run_turn(
                 [EngineEvent::CommandReceived(OperatorCommand { id: 1, by: "ada".to_owned(), kind: request })],
                 first.clock.now(),

@@ -417,7 +417,9 @@ fn escapes_names_and_evidence() {
     let full_page = render_page(&watched, Some(&status), &rows, Duration::ZERO);
     let live = with_context((&watched, Some(&status)), &rows, Duration::ZERO, |ctx| cluster_update(&ctx));
     let live = live.sections.into_iter().map(|(_, text)| text).chain([live.chrome]).collect();
-    for page in [full_page, live, overview(&tabs, &DaysByCluster::new(), age), message(HOSTILE, HOSTILE, "/", false)] {
+    for page in
+        [full_page, live, overview(&tabs, &DaysByCluster::new(), age), message_page(HOSTILE, HOSTILE, "/", false)]
+    {
         assert!(!page.contains("<img") && !page.contains("<script>") && !page.contains("\"'>"), "{page}");
         assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt;"));
     }
@@ -425,7 +427,7 @@ fn escapes_names_and_evidence() {
 
 #[test]
 fn invisible_characters_are_made_visible() {
-    let page = message("a\u{202e}b", "x' onload='y\" onload=\"z&\u{0}\u{1b}", "/\u{200b}\"", false);
+    let page = message_page("a\u{202e}b", "x' onload='y\" onload=\"z&\u{0}\u{1b}", "/\u{200b}\"", false);
     assert!(page.contains("<h1>a\\u202eb</h1>"), "{page}");
     assert!(page.contains("<p>x&#39; onload=&#39;y&quot; onload=&quot;z&amp;\\u0000\\u001b</p>"), "{page}");
     assert!(page.contains("<a href=\"/\\u200b&quot;\">Back</a>"), "{page}");
@@ -435,7 +437,8 @@ fn invisible_characters_are_made_visible() {
 fn simulated_pages_show_banner() {
     let tabs = [cluster_tab(&watched(), OperatingMode::Observe, Some(&healthy()))];
     let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: true };
-    for page in [overview(&tabs, &DaysByCluster::new(), age), message("Not here", "There is no such page.", "/", true)]
+    for page in
+        [overview(&tabs, &DaysByCluster::new(), age), message_page("Not here", "There is no such page.", "/", true)]
     {
         assert!(page.contains(crate::api::SIMULATION_NOTICE), "{page}");
     }
@@ -508,7 +511,7 @@ fn recovery_page_offers_only_unblocked_plans() {
     let config = HubSettings::default();
     let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
     let page = |options, token: Option<&FormToken>| {
-        review((&watched(), &config), (&[], age), Some(&outage()), (Ok(&preview), options), token)
+        recovery_review((&watched(), &config), (&[], age), Some(&outage()), (Ok(&preview), options), token)
     };
     let first = page(RecoverOptions::default(), Some(&form_token()));
     assert_eq!(first.matches(r#"action="/clusters/prod/recover""#).count(), 1, "{first}");
@@ -526,7 +529,7 @@ fn recovery_page_offers_only_unblocked_plans() {
 
     let read_only = page(RecoverOptions::default(), None);
     assert!(!read_only.contains("<form") && !read_only.contains("secret") && read_only.contains("defib dashboard"));
-    let refused = review(
+    let refused = recovery_review(
         (&watched(), &config),
         (&[], age),
         None,

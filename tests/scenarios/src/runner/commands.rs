@@ -13,7 +13,7 @@ impl ScenarioRunner {
         let request = match verb {
             "pause" => {
                 let (time, reason) = rest.split_once(' ').unwrap_or((rest, ""));
-                OperatorAction::Pause { cluster: None, reason: reason.to_owned(), for_: parse_duration(time)? }
+                OperatorAction::Pause { cluster: None, reason: reason.to_owned(), duration: parse_duration(time)? }
             }
             "resume" => OperatorAction::Resume { cluster: Some(cluster) },
             "ack" => {

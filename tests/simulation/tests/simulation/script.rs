@@ -342,8 +342,8 @@ fn add_disturbances(rng: &mut SplitMix64, at_s: u64, events: &mut Vec<(u64, Scri
     }
     if rng.one_in(3) {
         let from = rng.between(QUIET_SECS, at_s);
-        let for_ = Duration::from_secs(rng.between(30, 900));
-        let pause = OperatorAction::Pause { cluster: None, reason: "I am at work".to_owned(), for_ };
+        let duration = Duration::from_secs(rng.between(30, 900));
+        let pause = OperatorAction::Pause { cluster: None, reason: "I am at work".to_owned(), duration };
         events.push((from, ScriptEvent::Command(pause)));
         if rng.one_in(2) {
             let resume = OperatorAction::Resume { cluster: None };

@@ -294,8 +294,8 @@ impl SimulatedDaemon {
     fn handle_reply(&mut self, id: u64, reply: &CommandReply) {
         match (self.pending_commands.remove(&id), reply) {
             // The pause counts from the command, however late the journal acknowledges it.
-            (Some((at, OperatorAction::Pause { for_, .. })), CommandReply::Done(_)) => {
-                self.push_trace(TraceEntry::Paused(Some(at + for_)))
+            (Some((at, OperatorAction::Pause { duration, .. })), CommandReply::Done(_)) => {
+                self.push_trace(TraceEntry::Paused(Some(at + duration)))
             }
             (Some((_, OperatorAction::Resume { .. })), _) => self.push_trace(TraceEntry::Paused(None)),
             _ => {}

@@ -204,8 +204,13 @@ fn top_card_is_a_repair_and_states_reversibility() {
     let top = |plans: &[RecoveryPlan]| {
         let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: plans.to_vec() };
         let wanted = (Ok(&preview), RecoverOptions::default());
-        let page =
-            review((&watched(), &HubSettings::default()), (&[], AGE), Some(&outage()), wanted, Some(&form_token()));
+        let page = recovery_review(
+            (&watched(), &HubSettings::default()),
+            (&[], AGE),
+            Some(&outage()),
+            wanted,
+            Some(&form_token()),
+        );
         strip_tags(page.split("class=\"folds\"").next().unwrap())
     };
     let plans = [

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::reference_clients::await_talos_probes;
 use crate::support::{E2eContext, TestConfig, wait_until};
-use crate::wire::{TIMEOUT, await_kubelet_state, deadline, restart_and_disconnect};
+use crate::talos_client::{TIMEOUT, await_kubelet_state, deadline, restart_and_disconnect};
 
 /// The stand-in's port on the ops host's loopback address, for which the lab's certificates are valid.
 const PORT: u16 = 50_001;
