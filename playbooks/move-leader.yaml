@@ -1,15 +1,14 @@
-# Move etcd's leadership away from a member that sends its heartbeats late.
+# Transfer etcd leadership away from a member that sends heartbeats late.
 #
-# Helps when: the leader's machine lacks processor time or its disk hangs, and
-# the other machines are fine. Every write waits for the leader. Members that
-# miss its heartbeats elect a new leader again and again (etcd's FAQ on slow
-# disks).
+# Use when: the leader's node is starved of CPU or its disk is stalling, while
+# the other nodes are healthy. Every write goes through the leader, and missed
+# heartbeats cause repeated leader elections (see the etcd FAQ on slow disks).
 #
-# Safe because: the leader itself hands over to a voter that has all data
-# (etcd's MoveLeader). No write is lost, and no write waits longer than an
-# election takes. The new leader must serve, be up to date, and have enough
-# processor time, enough memory and a fast disk. Nothing is restarted. If all
-# machines are overloaded, defib does not do this: the host needs help.
+# Why it is safe: the leader hands over to a voting member that has all the data
+# (etcd's MoveLeader). No write is lost or delayed for longer than a leader
+# election. The new leader must be healthy and up to date, with enough CPU,
+# enough memory and a fast disk. Nothing is restarted. If all nodes are
+# overloaded, the playbook does not run, because the problem is on the host.
 name: move-leader
 when: { finding: etcd-starved, for: 60s }
 require: [ etcd-member-serving, etcd-not-corrupt, another-voter-fit ]

@@ -1,16 +1,16 @@
-# Give a control-plane VM a larger CPU share while its host starves it.
+# Raise the CPU weight of a control plane VM that is starved of CPU.
 #
-# Helps when: the host has too little processor time for all its VMs, and this
-# VM waits like any other. In incident A three control-plane VMs with cpuunits
-# 100 waited until etcd lost quorum. Afterwards they were given 1024. defib does
-# the same at once. It works with a Proxmox VE host.
+# Use when: the host does not have enough CPU for all its VMs, and this VM has
+# no priority over them. In incident A, three control plane VMs with cpuunits
+# 100 were starved until etcd lost quorum. The fix was cpuunits 1024, which this
+# playbook applies immediately. Requires Proxmox VE.
 #
-# Safe because: the change applies to the running VM, and nothing is restarted.
-# Other VMs get less only while they compete for the processor. defib sets 1024
-# at most, and only if the host reports that the VM waits. If somebody lowers
-# the share again, defib does not raise it a second time. `defib history` shows
-# the old value and the command that restores it. If Terraform or Pulumi manages
-# cpuunits, change the value there, too.
+# Why it is safe: the change applies to the running VM without a restart. Other
+# VMs only lose CPU time under contention. defib sets at most 1024, and only if
+# the host reports that the VM is waiting for CPU. If an operator lowers the
+# weight again, defib does not raise it a second time. `defib history` shows the
+# previous value and the command to restore it. If Terraform or Pulumi manages
+# cpuunits, also change the value there.
 name: prioritise-control-plane
 when: { finding: host-starved, for: 5s }
 require: [ hypervisor-reachable, vm-starved ]

@@ -1,12 +1,12 @@
-# Save logs of the machines when etcd has lost quorum. The recovery itself is up
-# to you.
+# Save node logs when etcd has lost quorum. Recovery is left to an operator.
 #
-# Helps when: somebody asks a day later what was in the logs. While quorum is
-# lost, `defib explain` and the dashboard show which member has the newest data,
-# if that is certain, and the commands to restore from it.
+# Use when: you want the logs for a postmortem. While quorum is lost,
+# `defib explain` and the dashboard show which member has the latest data (if
+# that can be determined) and the commands to restore from it.
 #
-# Safe because: it changes nothing. defib never restores etcd by itself: a
-# quorum that comes back has lost no data, and a restored copy may have.
+# Why it is safe: the playbook changes nothing. defib never restores etcd
+# automatically, because a restore can lose data, whereas regaining quorum does
+# not.
 name: quorum-lost
 when: { finding: etcd-quorum-lost, for: 60s }
 require: [ talos-reachable ]

@@ -1,18 +1,18 @@
-# Reboot a machine whose etcd member hangs while the others serve.
+# Reboot a node whose etcd member is unresponsive while the others are healthy.
 #
-# Helps when: the member's port accepts connections, but its process has
-# answered nothing for two minutes, not even a question that needs no quorum.
-# Talos does not restart a hung etcd, and refuses to do so over its API. Only a
-# reboot is left. Until then the cluster works, but etcd may not be able to lose
-# another member. A member that has not answered since its start is not hung: it
-# reads its database or waits for a quorum, and defib leaves it alone.
+# Use when: the member accepts connections but has not responded for two
+# minutes, even to requests that do not need quorum. Talos does not restart a
+# hung etcd and rejects restart requests for it, so a reboot is the only option.
+# Until then the cluster works, but etcd may have no failure tolerance. A member
+# that has not responded since it started is loading its database or waiting for
+# quorum, so defib does not treat it as hung.
 #
-# Safe because: etcd keeps a majority without this member, and no ready API
-# server is lost unless another one is ready. Two independent sources must
-# report the node as unhealthy. defib does not reboot a node whose etcd data is
-# corrupt or full, or whose machine lacks processor time: a reboot does not help
-# there. It announces the reboot one minute before. It is a success only if the
-# machine has really booted again.
+# Why it is safe: etcd keeps quorum without this member, and a ready API server
+# is only disrupted if another one is ready. Two independent sources must report
+# the node as unhealthy. defib does not reboot a node that is starved of CPU or
+# whose etcd data is corrupt or out of space, because a reboot would not fix
+# that. The reboot is announced one minute in advance and only counts as
+# successful if the node has actually rebooted.
 name: reboot-hung-etcd
 when: { finding: etcd-member-hung, for: 2m }
 require: [ talos-reachable, etcd-data-sound, not-starved ]

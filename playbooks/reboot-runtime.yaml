@@ -1,15 +1,15 @@
-# Reboot a machine whose container runtime has been unhealthy for five minutes.
+# Reboot a node whose container runtime has been unhealthy for five minutes.
 #
-# Helps when: Talos reports that the container runtime does not run or fails its
-# health check, so no pod can start or stop. Talos itself restarts a runtime
-# that exits. A runtime that runs and does not answer needs a reboot.
+# Use when: Talos reports that the container runtime is not running or is
+# failing its health check, so pods cannot start or stop. Talos restarts a
+# runtime that exits, but a hung runtime needs a reboot.
 #
-# Safe because: etcd keeps a majority without this member, and no ready API
-# server is lost unless another one is ready. Two independent sources must
-# report the node as unhealthy. defib does not reboot a node whose etcd data is
-# corrupt or full, or whose machine lacks processor time: a reboot does not help
-# there. It announces the reboot one minute before. It is a success only if the
-# machine has really booted again.
+# Why it is safe: etcd keeps quorum without this member, and a ready API server
+# is only disrupted if another one is ready. Two independent sources must report
+# the node as unhealthy. defib does not reboot a node that is starved of CPU or
+# whose etcd data is corrupt or out of space, because a reboot would not fix
+# that. The reboot is announced one minute in advance and only counts as
+# successful if the node has actually rebooted.
 name: reboot-runtime
 when: { finding: runtime-unhealthy, for: 5m }
 require: [ talos-reachable, etcd-data-sound, not-starved ]

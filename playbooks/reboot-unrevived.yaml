@@ -1,17 +1,18 @@
-# Reboot a machine whose API server stays down after its kubelet was restarted:
-# the second level of restart-kubelet.
+# Reboot a node whose API server is still down after a kubelet restart
+# (escalation of restart-kubelet).
 #
-# Helps when: the kubelet hangs in such a way that a restart does not bring its
-# static pods back (siderolabs/talos 10511, 10980: a reboot did). If several API
-# servers died within a minute, the cause is not on this machine: no reboot.
+# Use when: restarting the kubelet did not bring its static pods back (in
+# siderolabs/talos issues 10511 and 10980, a reboot did). If several API servers
+# went down within a minute, the cause is not on this node, so defib does not
+# reboot it.
 #
-# Safe because: etcd keeps a majority without this member, and no API server is
-# lost, because none is ready. Two independent sources must report the node as
-# unhealthy. defib does not reboot a node whose etcd data is corrupt or full, or
-# whose machine lacks processor time: a reboot does not help there. It announces
-# the reboot one minute before. It is a success only if the machine has really
-# booted again. If this does not help either, defib runs neither playbook again
-# on this node until you run `defib ack`.
+# Why it is safe: etcd keeps quorum without this member, and no API server is
+# ready, so none is disrupted. Two independent sources must report the node as
+# unhealthy. defib does not reboot a node that is starved of CPU or whose etcd
+# data is corrupt or out of space, because a reboot would not fix that. The
+# reboot is announced one minute in advance and only counts as successful if the
+# node has actually rebooted. If the reboot also fails to fix the problem, both
+# playbooks are blocked on this node until you run `defib ack`.
 name: reboot-unrevived
 when: { finding: apiserver-down, for: 20s }
 require: [ talos-reachable, no-ready-apiserver, etcd-data-sound, not-starved ]

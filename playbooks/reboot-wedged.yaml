@@ -1,16 +1,17 @@
-# Reboot a machine whose kubelet still does not start its API server after a
-# restart: the second level of unwedge-kubelet.
+# Reboot a node whose kubelet still does not start the API server after a
+# restart (escalation of unwedge-kubelet).
 #
-# Helps when: static pods do not come back with a new kubelet, but with a reboot
-# (siderolabs/talos 10511, 10980).
+# Use when: static pods only come back after a reboot, not after a kubelet
+# restart (siderolabs/talos issues 10511 and 10980).
 #
-# Safe because: etcd keeps a majority without this member, and no ready API
-# server is lost unless another one is ready. Two independent sources must
-# report the node as unhealthy. defib does not reboot a node whose etcd data is
-# corrupt or full, or whose machine lacks processor time: a reboot does not help
-# there. It announces the reboot one minute before. It is a success only if the
-# machine has really booted again. If this does not help either, defib runs
-# neither playbook again on this node until you run `defib ack`.
+# Why it is safe: etcd keeps quorum without this member, and a ready API server
+# is only disrupted if another one is ready. Two independent sources must report
+# the node as unhealthy. defib does not reboot a node that is starved of CPU or
+# whose etcd data is corrupt or out of space, because a reboot would not fix
+# that. The reboot is announced one minute in advance and only counts as
+# successful if the node has actually rebooted. If the reboot also fails to fix
+# the problem, both playbooks are blocked on this node until you run
+# `defib ack`.
 name: reboot-wedged
 when: { finding: kubelet-wedged, for: 30s }
 require: [ talos-reachable, etcd-data-sound, not-starved ]

@@ -1,19 +1,19 @@
-# Free space in an etcd that refuses all writes because its database reached its
-# quota (alarm NOSPACE).
+# Compact and defragment etcd after it exceeded its space quota (NOSPACE).
 #
-# Helps when: old revisions and free pages fill the database, for example after
-# many changes or because compaction stopped. defib saves a snapshot beside the
-# journal, compacts the history at the newest revision, and defragments every
-# member. It clears the alarm only if this freed a fifth of the database (etcd's
-# maintenance guide). If current data fills the database, the alarm stays, and
-# the run says so: delete something, or raise the quota.
+# Use when: etcd rejects all writes because old revisions and free pages fill
+# the database, for example after heavy churn or because compaction stopped.
+# defib saves a snapshot next to the journal, compacts to the latest revision
+# and defragments every member. It disarms the alarm only if this freed at least
+# 20% of the database (see the etcd maintenance guide). If live data fills the
+# database, the alarm stays active and the run reports that. In that case,
+# delete data or raise the quota.
 #
-# Safe because: no current data is deleted, and the old revisions are in the
-# snapshot. A member does not answer while it is defragmented. So defib takes
-# one member at a time, the leader last, and goes on only while all members
-# answer: a majority serves all the time. It does not begin if data is corrupt,
-# a member is down, or somebody works on a machine. Clients whose watch is far
-# behind must list again, as after any compaction.
+# Why it is safe: no live data is deleted, and the old revisions are kept in the
+# snapshot. A member does not respond during defragmentation, so defib
+# defragments one member at a time (the leader last) and continues only while
+# all members respond. etcd keeps quorum throughout. The playbook does not start
+# if data is corrupt, a member is down or a node is under maintenance. As after
+# any compaction, clients whose watches are far behind must relist.
 name: reclaim-space
 when: { finding: etcd-no-space, for: 30s }
 require: [ etcd-member-serving, etcd-not-corrupt ]

@@ -1,17 +1,17 @@
-# Make a node with a broken API server give up the VIP of Talos.
+# Move the Talos VIP off a node whose API server is unhealthy.
 #
-# Helps when: the API server behind the VIP is not ready, and another node's API
-# server is. Talos decides by an election in etcd which node holds the VIP, and
-# does not check /readyz. So a broken API server can keep the VIP for as long as
-# its machine runs (siderolabs/talos 4604, 14033). Talos releases the VIP when
-# the kubelet service stops. Another node takes it within seconds.
+# Use when: the API server behind the VIP is not ready, but another API server
+# is. Talos assigns the VIP through an etcd election and does not check /readyz,
+# so a node with an unhealthy API server can hold the VIP indefinitely
+# (siderolabs/talos issues 4604 and 14033). Talos releases the VIP when the
+# kubelet service stops, and another node takes it over within seconds.
 #
-# Safe because: another API server is ready to take over, no etcd member is
-# touched, and running containers keep running, with one known exception: some
-# kubelets end pods that use devices (kubernetes issues 124345, 133382 and
-# 138446). defib does not do this with kube-vip, which holds the VIP from a
-# container of its own. It does it once an hour on a node, and not while the VIP
-# keeps moving between nodes: an operator must find the cause of that.
+# Why it is safe: another API server is ready to take over, and no etcd member
+# is affected. Running containers are not affected, except that some kubelet
+# versions terminate pods that use devices (Kubernetes issues 124345, 133382 and
+# 138446). The playbook does not run with kube-vip, which holds the VIP from its
+# own container. It runs at most once an hour per node, and never while the VIP
+# is flapping between nodes, which an operator must investigate.
 name: release-vip
 when: { finding: vip-on-sick-node, for: 30s }
 require: [ talos-reachable, holds-vip, another-apiserver-ready, no-kube-vip,

@@ -1,16 +1,16 @@
-# Replace the one etcd member whose data is corrupt. Only an operator can start
-# this.
+# Replace a single etcd member whose data is corrupt. Only an operator can start
+# this playbook.
 #
-# Helps when: the alarm CORRUPT names one member. etcd takes no writes until
-# that member is gone. defib removes the member, and Talos erases its machine's
-# partition EPHEMERAL and reboots it: etcd's data, images, and all pod volumes
-# on that partition. Then the member joins again, with the data of the others.
+# Use when: the CORRUPT alarm names one member. etcd rejects writes until that
+# member is removed. defib removes the member, then Talos erases the node's
+# EPHEMERAL partition (etcd data, images and all pod volumes on it) and reboots
+# the node. The member then rejoins and syncs its data from the other members.
 #
-# Safe because: defib starts it only if you name the playbook and the node. The
-# other members keep quorum without this one. defib compares the data of all
-# members at one revision first, and goes on only if this one alone differs. It
-# saves a snapshot of a healthy member before. Until the member votes again,
-# etcd may not be able to lose another one.
+# Why it is safe: the playbook only starts if you name both the playbook and the
+# node. The other members keep quorum without this member. defib first compares
+# the data of all members at the same revision and continues only if this member
+# alone differs. It also saves a snapshot from a healthy member first. Until the
+# member is voting again, etcd may have no failure tolerance.
 name: replace-corrupt-member
 when: { finding: etcd-corrupt, for: 60s }
 require: [ talos-reachable, member-lost ]

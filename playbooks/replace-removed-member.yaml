@@ -1,14 +1,14 @@
-# Let an etcd member join again after it was removed from the cluster. Only an
-# operator can start this.
+# Rejoin an etcd member that was removed from the cluster. Only an operator can
+# start this playbook.
 #
-# Helps when: a member was removed, and its machine still has the old data: etcd
-# exits as soon as it starts. Talos erases the machine's partition EPHEMERAL and
-# reboots it: etcd's data, images, and all pod volumes on that partition. Then
-# the member joins again.
+# Use when: a member was removed but its node still has the old data, so etcd
+# exits on startup. Talos erases the node's EPHEMERAL partition (etcd data,
+# images and all pod volumes on it) and reboots the node. The member then
+# rejoins.
 #
-# Safe because: defib starts it only if you name the playbook and the node. All
-# other members agree that this one is not a member, and they keep quorum
-# without it. defib saves a snapshot before.
+# Why it is safe: the playbook only starts if you name both the playbook and the
+# node. All other members must agree that this node is no longer a member, and
+# they keep quorum without it. defib saves a snapshot first.
 name: replace-removed-member
 when: { finding: etcd-member-down, for: 60s }
 require: [ talos-reachable, member-lost ]

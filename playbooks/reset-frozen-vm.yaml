@@ -1,18 +1,18 @@
 # Reset a VM that is completely frozen.
 #
-# Helps when: for three minutes the VM's kernel accepted connections but no
-# process answered, Talos and the kubelet included. Its etcd member serves
-# nobody, and the others hear nothing from it. The hypervisor reports that QEMU
-# answers and that the VM's processors are idle, or fully busy, on a host that
-# has processor time left. In incident A such a node stayed frozen for hours. A
-# watchdog would have reset it; this playbook is for machines without one. It
-# works with a Proxmox VE host.
+# Use when: the VM has accepted TCP connections for three minutes, but no
+# process has responded, including Talos and the kubelet. Its etcd member serves
+# no clients and sends nothing to its peers. Proxmox reports that QEMU is
+# responding, that the vCPUs are either idle or fully busy, and that the host
+# has spare CPU. In incident A, a node stayed frozen like this for hours. A
+# watchdog would have reset it; this playbook is for nodes without one. Requires
+# Proxmox VE.
 #
-# Safe because: a majority of all etcd voters serves without it. Two independent
-# sources must report the VM as unhealthy, and no other member may follow it as
-# leader. defib does not do this while the VM or its host lacks processor time,
-# or while QEMU itself hangs: then a reset does not help. It announces the reset
-# one minute before, and checks that the machine has booted again.
+# Why it is safe: etcd keeps quorum without this member. Two independent sources
+# must report the VM as unhealthy, and no other member may still see it as the
+# leader. The playbook does not run while the VM or its host is short of CPU or
+# QEMU is unresponsive, because a reset would not fix that. defib announces the
+# reset one minute in advance and verifies that the node has rebooted.
 name: reset-frozen-vm
 when: { finding: machine-frozen, for: 3m }
 require: [ hypervisor-reachable, vm-hangs, etcd-data-sound ]

@@ -1,15 +1,15 @@
-# Restart the container of an API server that hangs.
+# Restart the container of an unresponsive API server.
 #
-# Helps when: the port accepts connections, but the API server has answered
-# nothing for 30 s, not even /livez without etcd. An API server that answers 500
-# is alive, and its problem is elsewhere. Up to Talos 1.13 the static pod has no
-# liveness probe, so nothing else restarts it. From Talos 1.14 on, with a
-# KubeAPIServerConfig, the kubelet does so after 80 s.
+# Use when: the API server accepts connections but has not responded for 30s,
+# even to /livez with the etcd check excluded. An API server that returns HTTP
+# 500 is not hung, so its problem is elsewhere. Up to Talos 1.13, the static pod
+# has no liveness probe, so nothing else restarts it. On Talos 1.14 and later
+# with a KubeAPIServerConfig, the kubelet restarts it after 80s.
 #
-# Safe because: no etcd member is touched, and this API server answers nobody.
-# The kubelet starts a new container at once. defib does not do this if the
-# machine lacks processor time: then the API server is only slow, and a restart
-# makes it worse.
+# Why it is safe: no etcd member is affected, and this API server is not serving
+# any requests. The kubelet starts a new container immediately. The playbook
+# does not run if the node is starved of CPU, because the API server is then
+# only slow and a restart would make it worse.
 name: restart-apiserver
 when: { finding: apiserver-hung, for: 30s }
 require: [ talos-reachable, etcd-member-serving, not-starved ]

@@ -1,26 +1,26 @@
-# Restart a kubelet whose API server stays down in crash-loop back-off.
+# Restart the kubelet to get its API server out of CrashLoopBackOff.
 #
-# Helps when: the API server crashed several times, and the cause is over. The
-# kubelet waits longer after each crash: 10 s, then twice as long each time, at
-# most 5 min. A restarted kubelet forgets this back-off. On real components an
-# API server was ready 7 s after the cause was gone, instead of 165 s (medians
-# of ten tests with defib and three without). It can take up to 35 s if the
-# container runtime's network is not ready. defib does this only if more than 45
-# s of back-off remain.
+# Use when: the API server crashed repeatedly and the cause is resolved. The
+# restart backoff starts at 10s and doubles after each crash, up to 5 minutes.
+# Restarting the kubelet resets it. In tests with real components, the API
+# server was ready 7s after the cause was resolved instead of 165s (medians of
+# ten tests with defib and three without). Recovery can take up to 35s if the
+# container runtime's network is not ready. The playbook only runs if more than
+# 45s of backoff remain.
 #
-# If the API server ran out of memory twice since the last restart, defib does
-# not restart the kubelet again within the hour. Give the machine more memory.
+# If the API server was OOM-killed twice since the last restart, defib does not
+# restart the kubelet again within the hour. Add memory to the node instead.
 #
-# Kubernetes 1.35 and newer can limit the back-off without defib: set
-# `crashLoopBackOff: { maxContainerRestartPeriod: 60s }` in the kubelet's
-# configuration (on Talos: `machine.kubelet.extraConfig`, or from 1.14 on
-# `config` in the document `KubeletConfig`).
+# Kubernetes 1.35 and later can cap the backoff without defib. Set
+# `crashLoopBackOff: { maxContainerRestartPeriod: 60s }` in the kubelet
+# configuration (on Talos, under `machine.kubelet.extraConfig`, or from 1.14
+# under `config` in the `KubeletConfig` document).
 #
-# Safe because: on Talos, etcd is not a static pod, so no etcd member is
-# touched. Running containers keep running, with one known exception: some
-# kubelets end pods that use devices (kubernetes issues 124345, 133382 and
-# 138446). A node that holds the VIP of Talos gives it up for a moment. That
-# costs nothing here, because no API server of the cluster is ready.
+# Why it is safe: on Talos, etcd is not a static pod, so no etcd member is
+# affected. Running containers are not affected, except that some kubelet
+# versions terminate pods that use devices (Kubernetes issues 124345, 133382 and
+# 138446). A node that holds the Talos VIP releases it briefly, which has no
+# impact because no API server is ready.
 name: restart-kubelet
 when: { finding: apiserver-down, for: 20s }
 require: [ talos-reachable, etcd-member-serving, no-ready-apiserver,

@@ -1,12 +1,12 @@
-# Resume a VM that stands still although nobody works on it.
+# Resume a paused VM that has no task in progress.
 #
-# Helps when: a suspension, a snapshot or a migration broke off and left the VM
-# paused for five minutes; or somebody reset a paused VM, which then waits to be
-# resumed. defib does not resume a VM that its hypervisor paused for a disk
-# error, because that does not help. It works with a Proxmox VE host.
+# Use when: an interrupted suspend, snapshot or migration has left the VM paused
+# for five minutes, or a paused VM was reset and is waiting to be resumed. defib
+# does not resume a VM that was paused because of a disk error, since that would
+# not fix the problem. Requires Proxmox VE.
 #
-# Safe because: nothing is taken down. defib announces it two minutes before,
-# because a person may have paused the VM.
+# Why it is safe: nothing is disrupted. defib announces the action two minutes
+# in advance, in case an operator paused the VM.
 name: resume-vm
 when: { finding: vm-paused, for: 5m }
 require: [ hypervisor-reachable ]

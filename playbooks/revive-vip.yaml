@@ -1,14 +1,13 @@
-# Restart kube-vip if the VIP stays lost although an API server is ready.
+# Restart kube-vip if the VIP stays unreachable while an API server is ready.
 #
-# Helps when: etcd has quorum, the node's own API server is ready, and nothing
-# has answered at the VIP for 75 s. That is five times the longest lease of
-# kube-vip. kube-vip can keep running without doing anything after it lost its
-# leadership (kube-vip 1747), or while an election stalls (kube-vip 1377). The
-# usual remedy is to restart its pod.
+# Use when: etcd has quorum and the node's API server is ready, but the VIP has
+# been unreachable for 75s (five times kube-vip's longest lease). kube-vip can
+# get stuck after losing leadership (kube-vip issue 1747) or during a stalled
+# leader election (kube-vip issue 1377). The usual fix is to restart its pod.
 #
-# Safe because: nothing answers at the VIP, so nothing is lost. Neither etcd nor
-# an API server is touched. If it does not help on one node, defib tries the
-# next node with a ready API server an hour later at the earliest.
+# Why it is safe: the VIP is already unreachable, and neither etcd nor any API
+# server is affected. If the restart does not fix the problem, defib waits at
+# least an hour before trying the next node with a ready API server.
 name: revive-vip
 when: { finding: vip-lost, for: 75s }
 require: [ talos-reachable, apiserver-ready, kube-vip-runs ]

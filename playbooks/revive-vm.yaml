@@ -1,14 +1,13 @@
-# Start a VM that stopped, and that nobody stopped on purpose.
+# Start a VM that stopped unexpectedly.
 #
-# Helps when: the hypervisor has reported for two minutes that a control-plane
-# VM does not run, after a crash of the VM or a reboot of its host. It works
-# with a Proxmox VE host.
+# Use when: Proxmox has reported a control plane VM as stopped for two minutes,
+# after a VM crash or a host reboot. Requires Proxmox VE.
 #
-# Safe because: nothing is taken down, and the etcd member on this VM is proven
-# down. defib does not start a VM that a person or HA stopped, that Talos was
-# shutting down, or that is set not to start with its host (`onboot: 0`). If
-# defib does not know why the VM stopped, it does not start it either. It
-# announces the start one minute before.
+# Why it is safe: nothing is disrupted, and the etcd member on this VM is
+# confirmed to be down. defib does not start a VM that was stopped by an
+# operator or Proxmox HA, that Talos was shutting down, that is set not to start
+# at boot (`onboot: 0`), or that stopped for an unknown reason. The start is
+# announced one minute in advance.
 name: revive-vm
 when: { finding: vm-stopped, for: 2m }
 require: [ hypervisor-reachable ]

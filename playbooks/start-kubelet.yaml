@@ -1,14 +1,15 @@
 # Start a kubelet that has been stopped for five minutes.
 #
-# Helps when: Talos answers and reports that the kubelet does not run. Talos
-# itself restarts a kubelet that exits, after 5 s. So a kubelet that stays down
-# was stopped by somebody, or by a restart that was cut off: Talos stops the
-# service, and starts it again only if the caller is still connected. While the
-# kubelet is down, nothing restarts the node's static pods.
+# Use when: Talos is responding and reports that the kubelet is not running.
+# Talos restarts an exited kubelet after 5s, so a kubelet that stays down was
+# stopped manually or by an interrupted restart (Talos only completes a restart
+# if the client is still connected). While the kubelet is down, the node's
+# static pods are not restarted.
 #
-# Safe because: it only starts what is stopped. On Talos, etcd is not a static
-# pod, so no etcd member is touched. Allow this playbook only on clusters where
-# nobody stops a kubelet on purpose for more than five minutes.
+# Why it is safe: the playbook only starts a stopped service. On Talos, etcd is
+# not a static pod, so no etcd member is affected. Allow this playbook only on
+# clusters where kubelets are never stopped intentionally for more than five
+# minutes.
 name: start-kubelet
 when: { finding: kubelet-down, for: 5m }
 require: [ talos-reachable ]

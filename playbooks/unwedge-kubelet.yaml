@@ -1,18 +1,18 @@
-# Restart a kubelet that reports healthy but does not start its API server.
+# Restart a kubelet that reports healthy but does not start the API server.
 #
-# Helps when: the API server's container has not run for three minutes, and the
-# kubelet is not in back-off. Its health check passes, because that check only
-# shows that the kubelet's main loop runs. A new kubelet process reads the
-# static pods again. This was reported after restarts of etcd, the kubelet or
-# the container runtime (siderolabs/talos 10511, 10980). In some of these
-# reports only a reboot helped. That is the next level: reboot-wedged.
+# Use when: the API server container has not been running for three minutes and
+# is not in CrashLoopBackOff. The kubelet's health check still passes because it
+# only covers the main loop. A restarted kubelet rereads the static pod
+# manifests. This problem has been reported after restarts of etcd, the kubelet
+# or the container runtime (siderolabs/talos issues 10511 and 10980). In some
+# reports only a reboot fixed it, so this playbook escalates to reboot-wedged.
 #
-# Safe because: on Talos, etcd is not a static pod, so no etcd member is
-# touched. Running containers keep running, with one known exception: some
-# kubelets end pods that use devices (kubernetes issues 124345, 133382 and
-# 138446). This node's API server is down already. defib does not do this if the
-# machine lacks processor time, because then the kubelet is only slow. It does
-# not do it again if the API server ran out of memory twice since the last
+# Why it is safe: on Talos, etcd is not a static pod, so no etcd member is
+# affected. Running containers are not affected, except that some kubelet
+# versions terminate pods that use devices (Kubernetes issues 124345, 133382 and
+# 138446). The API server on this node is already down. The playbook does not
+# run if the node is starved of CPU, because the kubelet is then only slow. It
+# does not run again if the API server was OOM-killed twice since the last
 # restart.
 name: unwedge-kubelet
 when: { finding: kubelet-wedged, for: 30s }

@@ -50,7 +50,7 @@ fn clear_unless_unknown(vm: &VirtualMachine) -> RuleVerdict {
         return RuleVerdict::Clear;
     }
     let state = vm.state.to_string();
-    let reason = reason!("{host} reports its state as {word}", host = &vm.host, word = state);
+    let reason = reason!("{host} reports the VM state as {word}", host = &vm.host, word = state);
     RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason))
 }
 

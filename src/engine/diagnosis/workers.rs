@@ -50,13 +50,13 @@ fn describe_common_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> Str
         && !workers.healthy_versions.is_empty()
         && !workers.healthy_versions.contains(version)
     {
-        traits.push(format!("alone have kubelet {version}"));
+        traits.push(format!("are the only ones on kubelet {version}"));
     }
     if is_simultaneous(affected, recent_boot_age) {
-        traits.push("rebooted in the same minute".to_owned());
+        traits.push("rebooted within the same minute".to_owned());
     }
     if is_simultaneous(affected, stop_age) {
-        traits.push("stopped in the same minute".to_owned());
+        traits.push("stopped reporting within the same minute".to_owned());
     }
     if traits.is_empty() {
         return String::new();
@@ -64,9 +64,9 @@ fn describe_common_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> Str
     let traits = traits.join(", ");
     if workers.unhealthy.len() >= WorkerPool::MAX_UNHEALTHY {
         // Nothing is known about the remaining workers.
-        format!(". At least {} of them {traits}", affected.len())
+        format!(". At least {} of these workers {traits}", affected.len())
     } else {
-        format!(". They {traits}")
+        format!(". These workers {traits}")
     }
 }
 

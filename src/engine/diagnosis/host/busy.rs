@@ -17,11 +17,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-busy",
-    description: "the node's host uses more than 80 % of its CPU (clears below 75 %), or more than 95 % of its memory (clears below 90 %), for 30 s",
-    title: "the hypervisor host of {node} is busy",
+    description: "CPU usage on the node's host has been above 80% (resolves below 75%), or memory usage above 95% \
+                  (resolves below 90%), for 30s",
+    title: "the Proxmox host of {node} is under high load",
     next_steps: &[
-        "Limit the busiest other VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
-        "When {own-host} is calm, move that VM away. Run this there: `qm migrate {neighbour} {host} --online --with-local-disks`.",
+        "Throttle the busiest neighboring VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
+        "Once the load drops, migrate that VM off {own-host}: `qm migrate {neighbour} {host} --online \
+         --with-local-disks`.",
     ],
     kubeadm_steps: &[],
     component: Component::HostLoad,
@@ -43,7 +45,7 @@ pub(crate) static RAISED_ABOVE: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: None,
-    source: "of its CPU; the alert that the operators of incident A wished for",
+    source: "host CPU usage; the alert threshold proposed after incident A",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -54,7 +56,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_ABOVE)),
-    source: "a sixteenth less than the limit that opens it",
+    source: "slightly below the firing threshold",
 };
 
 pub(crate) static MEMORY_ABOVE: Threshold = Threshold {
@@ -65,7 +67,7 @@ pub(crate) static MEMORY_ABOVE: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: None,
-    source: "of its memory, ZFS's cache included; ballooning fills it up to 80 % on purpose",
+    source: "host memory usage, including the ZFS cache; ballooning targets 80% by design",
 };
 
 pub(crate) static MEMORY_CLEAR_BELOW: Threshold = Threshold {
@@ -76,7 +78,7 @@ pub(crate) static MEMORY_CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtMost(&MEMORY_ABOVE)),
-    source: "a nineteenth less than the limit that opens it",
+    source: "slightly below the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -84,12 +86,16 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let exceeds = |percent: f64, raised: &Threshold, clear: &Threshold| {
             if was_open { percent >= view.threshold(clear) } else { percent > view.threshold(raised) }
         };
+        let name = &host.name;
         let mut high = Vec::new();
         if let Some(percent) = host.cpu_percent
             && exceeds(percent, &RAISED_ABOVE, &CLEAR_BELOW)
         {
             let consumers = describe_cpu_consumers(view, host);
-            high.push(format!("{percent:.0} % of its CPU (limit {:.0} %){consumers}", view.threshold(&RAISED_ABOVE)));
+            high.push(format!(
+                "{name} is at {percent:.0}% CPU (threshold {:.0}%){consumers}",
+                view.threshold(&RAISED_ABOVE)
+            ));
         }
         let mut short_of_memory = false;
         if let Some(percent) = host.memory_percent()
@@ -97,15 +103,16 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         {
             short_of_memory = true;
             let details = describe_swap_and_ksm(host);
-            high.push(format!("{percent:.0} % of its memory (limit {:.0} %){details}", view.threshold(&MEMORY_ABOVE)));
+            high.push(format!(
+                "{name} is at {percent:.0}% memory (threshold {:.0}%){details}",
+                view.threshold(&MEMORY_ABOVE)
+            ));
         }
         if !high.is_empty() {
-            return RuleVerdict::raised(format!("{} uses {}", host.name, high.join(", and ")))
-                .with_minor(!short_of_memory)
-                .with_severe(true);
+            return RuleVerdict::raised(high.join("; ")).with_minor(!short_of_memory).with_severe(true);
         }
         if host.cpu_percent.is_none() || host.memory_percent().is_none() {
-            let reason = reason!("{host} does not report how much of it is used", host = &host.name);
+            let reason = reason!("{host} does not report its CPU or memory usage", host = &host.name);
             return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorHost, reason));
         }
         RuleVerdict::Clear

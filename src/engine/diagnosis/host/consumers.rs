@@ -24,7 +24,7 @@ pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHo
         named.push(describe_guest(guest));
     }
     named.extend(host.tasks.iter().take(MAX_NAMED).map(describe_task));
-    if named.is_empty() { String::new() } else { format!(": {}", named.join(", ")) }
+    if named.is_empty() { String::new() } else { format!("; {}", named.join(", ")) }
 }
 
 /// Returns the limitable guest that uses the most CPU on the host.
@@ -47,9 +47,9 @@ fn cpu_pressure(guest: &GuestUsage) -> Option<f64> {
 
 /// Describes a guest's CPU usage and pressure.
 fn describe_guest(guest: &GuestUsage) -> String {
-    let pressure = cpu_pressure(guest).map(|percent| format!(" and waits for more {percent:.0} % of the time"));
+    let pressure = cpu_pressure(guest).map(|percent| format!(" at {percent:.0}% CPU pressure"));
     let kind = if guest.container { "container" } else { "VM" };
-    format!("{} ({kind} {}) uses {:.1} CPUs{}", guest.name, guest.id, guest.cpus_used, pressure.unwrap_or_default())
+    format!("{} ({kind} {}) is using {:.1} CPUs{}", guest.name, guest.id, guest.cpus_used, pressure.unwrap_or_default())
 }
 
 /// Describes a task and the guest that it affects.
@@ -57,12 +57,12 @@ fn describe_task(task: &HostTask) -> String {
     let label = match task.kind.as_str() {
         "vzdump" => "a backup",
         "qmigrate" | "vzmigrate" => "a migration",
-        HostTask::REPLICATION => "a replication",
-        HostTask::SCRUB => "a scrub or resilver of ZFS",
+        HostTask::REPLICATION => "a replication job",
+        HostTask::SCRUB => "a ZFS scrub or resilver",
         kind => kind,
     };
     let subject = task.guest.map(|guest| format!(" of VM {guest}")).unwrap_or_default();
-    format!("{label}{subject} runs")
+    format!("{label}{subject} is running")
 }
 
 /// Describes the host's swap usage and the memory that guests share through KSM.
@@ -73,12 +73,12 @@ pub(super) fn describe_swap_and_ksm(host: &HypervisorHost) -> String {
     if let Some(gib) = host.swap_used_bytes.map(to_gib)
         && gib >= 0.1
     {
-        details.push(format!("; {gib:.1} GiB are in swap"));
+        details.push(format!("; {gib:.1} GiB of swap is in use"));
     }
     if let Some(gib) = host.memory_shared_bytes.map(to_gib)
         && gib >= 0.1
     {
-        details.push(format!("; VMs share {gib:.1} GiB (KSM) until they write to it"));
+        details.push(format!("; KSM is saving {gib:.1} GiB, which VMs can claim back at any time"));
     }
     details.concat()
 }

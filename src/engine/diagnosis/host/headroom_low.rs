@@ -16,11 +16,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-headroom-low",
-    description: "the running VMs on the node's host may use more than 85 % of its memory (clears below 80 %). The host itself, its disk cache and QEMU need the rest",
-    title: "the hypervisor host of {node} has little memory to spare",
+    description: "more than 85% of the memory on the node's host is allocated to running VMs (resolves below 80%). \
+                  The host OS, the disk cache and QEMU need the rest",
+    title: "the Proxmox host of {node} has little memory headroom",
     next_steps: &[
-        "Move a VM to another host. On {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
-        "Or choose a VM that needs less memory than it has. On {own-host}: `qm set VMID --memory MIB`, and start it again.",
+        "Migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
+        "Or shrink an oversized VM on {own-host}: `qm set VMID --memory MIB`. Then restart that VM.",
     ],
     kubeadm_steps: &[],
     component: Component::HostLoad,
@@ -42,7 +43,7 @@ pub(crate) static RAISED_ABOVE: Threshold = Threshold {
     min: 1.0,
     max: 1_000.0,
     constraint: None,
-    source: "memory promised; the operators of incident A wished for 15 to 20 % to spare",
+    source: "memory allocated to VMs; 15 to 20% headroom was proposed after incident A",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -53,7 +54,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 1_000.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_ABOVE)),
-    source: "the other end of what they wished for",
+    source: "20% headroom, the upper end of that proposal",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -70,13 +71,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let name = &host.name;
         let details = describe_swap_and_ksm(host);
         RuleVerdict::raised(format!(
-            "{name} has promised its VMs {allocated:.0} % of its memory (limit {raised:.0} %){details}"
+            "{allocated:.0}% of the memory on {name} is allocated to VMs (threshold {raised:.0}%){details}"
         ))
     })
 }
 
 /// The total allocation is unknown unless the host lists all guests.
 pub(super) fn incomplete_guest_list(host: &HypervisorHost) -> UnknownReason {
-    let reason = reason!("{host} does not show defib all its VMs", host = &host.name);
+    let reason = reason!("defib cannot list all VMs on {host}", host = &host.name);
     UnknownReason::MissingData(ProbeKind::HypervisorHost, reason)
 }

@@ -10,9 +10,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-no-quorum",
-    description: "the Proxmox cluster beneath the node has no quorum. Its VMs run on, but none can be started or changed",
-    title: "the Proxmox cluster beneath {node} has no quorum",
-    next_steps: &["See which hosts are missing, on any host: `pvecm status`. Start them, or repair their network."],
+    description: "the Proxmox cluster that hosts the node has lost quorum. Running VMs are not affected, but no VM \
+                  can be started or reconfigured",
+    title: "the Proxmox cluster that hosts {node} has lost quorum",
+    next_steps: &[
+        "On any Proxmox host, check which hosts are missing: `pvecm status`. Start those hosts or restore their \
+         network connectivity.",
+    ],
     kubeadm_steps: &[],
     component: Component::HostCluster,
     failure_mode: FailureMode::Invalid,
@@ -27,6 +31,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |host: &HypervisorHost| {
-        if host.no_quorum { RuleVerdict::raised(format!("{} starts no VM", host.name)) } else { RuleVerdict::Clear }
+        if host.no_quorum { RuleVerdict::raised(format!("{} cannot start VMs", host.name)) } else { RuleVerdict::Clear }
     })
 }

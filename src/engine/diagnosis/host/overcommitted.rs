@@ -15,10 +15,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-overcommitted",
-    description: "the running VMs on the node's host may use more memory than it has (clears below 95 %), or have more than 4 virtual CPUs for each hardware thread (clears below 3.5)",
-    title: "the hypervisor host of {node} is overcommitted",
+    description: "the running VMs on the node's host are allocated more memory than the host has (resolves below \
+                  95%), or more than 4 vCPUs per hardware thread (resolves below 3.5)",
+    title: "the Proxmox host of {node} is overcommitted",
     next_steps: &[
-        "When {own-host} is calm, move a VM away. Run this there: `qm migrate {guest} {host} --online --with-local-disks`. Or give VMs fewer CPUs or less memory.",
+        "When the load is low, migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`. \
+         Or reduce the vCPUs or memory of some VMs.",
     ],
     kubeadm_steps: &[],
     component: Component::HostLoad,
@@ -40,7 +42,7 @@ pub(crate) static MEMORY_ABOVE: Threshold = Threshold {
     min: 1.0,
     max: 1_000.0,
     constraint: None,
-    source: "all memory that the host has",
+    source: "the host's total memory",
 };
 
 pub(crate) static MEMORY_CLEAR_BELOW: Threshold = Threshold {
@@ -51,7 +53,7 @@ pub(crate) static MEMORY_CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 1_000.0,
     constraint: Some(ThresholdConstraint::AtMost(&MEMORY_ABOVE)),
-    source: "a twentieth less than the limit that opens it",
+    source: "slightly below the firing threshold",
 };
 
 pub(crate) static CPUS_ABOVE: Threshold = Threshold {
@@ -62,7 +64,7 @@ pub(crate) static CPUS_ABOVE: Threshold = Threshold {
     min: 0.1,
     max: 100.0,
     constraint: None,
-    source: "virtual CPUs for each hardware thread; incident A",
+    source: "vCPUs per hardware thread; based on incident A",
 };
 
 pub(crate) static CPUS_CLEAR_BELOW: Threshold = Threshold {
@@ -73,7 +75,7 @@ pub(crate) static CPUS_CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtMost(&CPUS_ABOVE)),
-    source: "an eighth less than the limit that opens it",
+    source: "slightly below the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -87,17 +89,17 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         if let Some(memory) = memory
             && exceeds(memory, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW)
         {
-            allocated.push(format!("{memory:.0} % of its memory"));
+            allocated.push(format!("{memory:.0}% of host memory"));
         }
         if let Some(cpus) = cpus
             && exceeds(cpus, &CPUS_ABOVE, &CPUS_CLEAR_BELOW)
         {
-            allocated.push(format!("{cpus:.1} virtual CPUs for each hardware thread"));
+            allocated.push(format!("{cpus:.1} vCPUs per hardware thread"));
         }
         if !allocated.is_empty() {
             let allocated = allocated.join(" and ");
             let details = describe_swap_and_ksm(host);
-            return RuleVerdict::raised(format!("{} has promised its VMs {allocated}{details}", host.name));
+            return RuleVerdict::raised(format!("VMs on {} are allocated {allocated}{details}", host.name));
         }
         if memory.is_none() || cpus.is_none() {
             RuleVerdict::Unknown(incomplete_guest_list(host))

@@ -11,12 +11,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-runs-defib",
-    description: "defib runs on the hypervisor host of a node. If that host fails, nobody watches the cluster. If that host is overloaded, defib is slow, too",
-    title: "a hypervisor host of this cluster also runs defib",
+    description: "defib runs on the same Proxmox host as a node. If that host fails, the cluster is not monitored. \
+                  If it is overloaded, defib slows down",
+    title: "defib runs on the same Proxmox host as a control plane node",
     next_steps: &[
-        "Run defib on a machine outside this host. A small one is enough.",
-        "If you have none, let a `heartbeat` report when defib is gone: add it under `notify` in defib.yaml.",
-        "Give defib more CPU time than other guests get. Run this on {defib-host}: `{prioritise-defib}`.",
+        "Move defib to separate hardware. A small machine is enough.",
+        "If that is not possible, add a `heartbeat` under `notify` in defib.yaml to get an alert when defib is down.",
+        "On {defib-host}, give defib CPU priority over other VMs: `{prioritise-defib}`.",
     ],
     kubeadm_steps: &[],
     component: Component::Host,
@@ -47,12 +48,13 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     }
     let Some((host, location)) = found else { return unknown.map_or(RuleVerdict::Clear, RuleVerdict::Unknown) };
     let location = match location {
-        DefibLocation::Host => format!("on {host} itself"),
+        DefibLocation::Host => format!("directly on {host}"),
         DefibLocation::Vm { id, name } => format!("in VM {id} ({name}) on {host}"),
         DefibLocation::Container { id, name } => format!("in container {id} ({name}) on {host}"),
     };
     let nodes = colocated.join(", ");
     RuleVerdict::raised(format!(
-        "defib runs {location}, the host of {nodes}. If {host} fails, nobody watches the cluster. If {host} is overloaded, defib is slow, too"
+        "defib runs {location}, which also hosts {nodes}. If {host} fails, the cluster is not monitored. If {host} \
+         is overloaded, defib slows down"
     ))
 }

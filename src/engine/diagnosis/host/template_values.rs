@@ -55,7 +55,7 @@ fn pause_scrub_advice(host: &HypervisorHost) -> Option<String> {
     let Some(pool) = &host.scrubbing_pool else { return Some(String::new()) };
     let host_name = shell_safe(&host.name)?;
     let pool = shell_safe(pool)?;
-    Some(format!(". Pause the scrub on {host_name}: `zpool scrub -p {pool}`"))
+    Some(format!(". Pause the ZFS scrub on {host_name}: `zpool scrub -p {pool}`"))
 }
 
 /// Returns the last node on the host with the most nodes, if that host has several.

@@ -11,9 +11,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-unreachable",
-    description: "the hypervisor under the node does not answer. It is off or cut off, and its virtual machines probably are, too",
-    title: "the hypervisor host of {node} does not answer",
-    next_steps: &["Check the power and network of {own-host}, at its console or its remote management (BMC)."],
+    description: "the node's Proxmox host is not responding. The host is powered off or disconnected from the \
+                  network, which probably also affects its VMs",
+    title: "the Proxmox host of {node} is unreachable",
+    next_steps: &["Check power and network connectivity on {own-host}, using its console or BMC."],
     kubeadm_steps: &[],
     component: Component::Host,
     failure_mode: FailureMode::Unavailable,
@@ -34,7 +35,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
     match lookup.failure() {
         Some(failure) if !failure.proves_machine_up() => {
-            RuleVerdict::raised(format!("no answer from its hypervisor: {failure}"))
+            RuleVerdict::raised(format!("the host is not responding ({failure})"))
         }
         Some(_) => RuleVerdict::Clear,
         None => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::HypervisorHost)),

@@ -13,12 +13,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-ballooning",
-    description: "the host may take memory back from the node's VM when others need it (ballooning). The API server or etcd may then run out of memory",
-    title: "the hypervisor may take memory back from {node}",
+    description: "memory ballooning is enabled for the node's VM, so the host can reclaim its memory for other VMs. \
+                  The API server or etcd may then run out of memory",
+    title: "memory ballooning is enabled for {node}",
     next_steps: &[
-        "Turn ballooning off, on {own-host}: `qm set {vm} --balloon 0`. It counts from the next start of the VM.",
-        "Restart one node, on {own-host}: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
-        "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
+        "On {own-host}, disable ballooning: `qm set {vm} --balloon 0`. The change takes effect at the next VM start.",
+        "On {own-host}, reboot the VM: `qm reboot {vm}`. Wait until its etcd member is healthy before you reboot the \
+         next node.",
+        "If Terraform or Pulumi manages the VM, also disable ballooning there.",
     ],
     kubeadm_steps: &[],
     component: Component::Balloon,
@@ -38,7 +40,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
             let host = &vm.host;
             let taken = (memory - least) / MIB;
             let memory = memory / MIB;
-            RuleVerdict::raised(format!("{host} may take back {taken} of {memory} MiB"))
+            RuleVerdict::raised(format!("{host} can reclaim up to {taken} of {memory} MiB"))
         }
         _ => RuleVerdict::Clear,
     })

@@ -13,9 +13,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-busy",
-    description: "the VM is locked by a backup or migration, or another task of the hypervisor works on it or on its whole host. The node may pause meanwhile, and defib does not touch it",
-    title: "the virtual machine of {node} is locked by a backup, a migration or another task",
-    next_steps: &["Wait until the task ends. If none runs any more, remove the lock on {own-host}: `qm unlock {vm}`."],
+    description: "the VM is locked by a backup or migration, or another Proxmox task is running on the VM or its \
+                  host. The node may pause briefly, and defib takes no action on it until the task finishes",
+    title: "the {node} VM is locked by a backup, migration or other task",
+    next_steps: &[
+        "Wait for the task to finish. If no task is running, remove the stale lock on {own-host}: `qm unlock {vm}`.",
+    ],
     kubeadm_steps: &[],
     component: Component::HostTask,
     failure_mode: FailureMode::Exhausted,
@@ -34,6 +37,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |vm: &VirtualMachine| {
         let Some(task) = vm.active_operations().next() else { return RuleVerdict::Clear };
-        RuleVerdict::raised(format!("on {}: {task}", vm.host)).with_onset_age(PROBE_INTERVAL)
+        RuleVerdict::raised(format!("on {}, {task}", vm.host)).with_onset_age(PROBE_INTERVAL)
     })
 }

@@ -13,10 +13,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-crashed",
-    description: "the node's virtual machine crashed, and QEMU halted it (`guest-panicked`, `internal-error` or `watchdog`). It does nothing until somebody restarts it",
-    title: "the virtual machine of {node} has crashed",
+    description: "the node's VM crashed and was halted by QEMU (`guest-panicked`, `internal-error` or `watchdog`). \
+                  The VM stays down until it is restarted",
+    title: "the {node} VM crashed",
     next_steps: &[
-        "Read the last lines on its console. Then restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`.",
+        "Check the last messages on the VM console. Then restart the VM on {own-host}: `qm stop {vm}`, then `qm \
+         start {vm}`.",
     ],
     kubeadm_steps: &[],
     component: Component::Vm,

@@ -12,11 +12,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-destroyed",
-    description: "a task of the hypervisor has destroyed the node's VM, or the hypervisor no longer lists a VM that it listed before",
-    title: "the virtual machine of {node} was destroyed",
+    description: "a Proxmox task destroyed the node's VM, or Proxmox no longer lists the VM",
+    title: "the {node} VM was destroyed",
     next_steps: &[
-        "See who did it, in the hypervisor's task log. If it was a controller, stop that first: it may destroy more.",
-        "Do not try to start the VM. Remove the member of {node} from etcd, and add a new control-plane node.",
+        "Check the Proxmox task log to see who destroyed the VM. If it was a controller, stop that controller first, \
+         because it may destroy more VMs.",
+        "Do not try to start the VM. Remove {node} from the etcd cluster and add a new control plane node.",
     ],
     kubeadm_steps: &[],
     component: Component::Vm,
@@ -35,11 +36,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     assess_with(view, subject, |vm: &VirtualMachine| {
         let by = match &vm.stopped_by {
-            Some(stopper @ VmStopInitiator::User(_)) => format!("; {stopper} had stopped it"),
+            Some(stopper @ VmStopInitiator::User(_)) => format!("; the VM had been stopped by {stopper}"),
             _ => String::new(),
         };
         if view.store.destroyed.contains(node) {
-            RuleVerdict::raised(format!("the task qmdestroy ran on VM {} on {}{by}", vm.id, vm.host))
+            RuleVerdict::raised(format!("a qmdestroy task ran for VM {} on {}{by}", vm.id, vm.host))
         } else if vm.state == VmState::Unlisted {
             RuleVerdict::raised(format!("{} no longer lists VM {}{by}", vm.host, vm.id))
         } else {

@@ -10,11 +10,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-ha-error",
-    description: "Proxmox HA reports the node's VM as `error`. HA neither starts nor moves it until a person resets that state, and defib does not either",
-    title: "Proxmox HA has given up on the virtual machine of {node}",
+    description: "Proxmox HA reports the node's VM in the `error` state. Neither HA nor defib starts or moves the VM \
+                  until an operator clears that state",
+    title: "the {node} VM is in the Proxmox HA error state",
     next_steps: &[
-        "See why, on any host: `ha-manager status`, and the last tasks of the VM.",
-        "While etcd works on all other nodes, let HA begin again. This stops the VM if it runs: `ha-manager set vm:{vm} --state disabled`, then `ha-manager set vm:{vm} --state started`.",
+        "On any Proxmox host, check the HA status: `ha-manager status`. Also check the VM's recent tasks.",
+        "If etcd is healthy on all other nodes, clear the error state (this stops the VM if it is running): \
+         `ha-manager set vm:{vm} --state disabled`, then `ha-manager set vm:{vm} --state started`.",
     ],
     kubeadm_steps: &[],
     component: Component::HostCluster,
@@ -30,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |vm: &VirtualMachine| match vm.ha_state.as_deref() {
-        Some(HA_ERROR) => RuleVerdict::raised(format!("HA reports VM {} on {} as {HA_ERROR}", vm.id, vm.host)),
+        Some(HA_ERROR) => RuleVerdict::raised(format!("the HA state of VM {} on {} is {HA_ERROR}", vm.id, vm.host)),
         _ => RuleVerdict::Clear,
     })
 }

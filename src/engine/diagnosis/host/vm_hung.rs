@@ -13,11 +13,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-hung",
-    description: "the node's VM runs, but its QEMU process does not answer its host for 10 s. Usually the host's storage hangs. The VM may stand still, and no reset reaches it",
-    title: "the QEMU process of {node} does not answer its host",
+    description: "the node's VM is running, but its QEMU process has not responded to the host for 10s. The usual \
+                  cause is hung storage on the host. The VM may be stalled and cannot be reset",
+    title: "the QEMU process for {node} is unresponsive",
     next_steps: &[
-        "Check the storage first, on {own-host}: `pvesm status` and `dmesg -T | tail`.",
-        "When the storage works again and the VM does not, restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`.",
+        "On {own-host}, check the storage first: `pvesm status` and `dmesg -T | tail`.",
+        "If the storage recovers but the VM does not, restart the VM on {own-host}: `qm stop {vm}`, then `qm start \
+         {vm}`.",
     ],
     kubeadm_steps: &[],
     component: Component::Vm,
@@ -36,9 +38,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     assess_with(view, subject, |vm: &VirtualMachine| match vm.qmp_responds {
         _ if vm.state != VmState::Running => RuleVerdict::Clear,
         Some(true) => RuleVerdict::Clear,
-        Some(false) => RuleVerdict::raised(format!("VM {} runs on {}, and its QEMU does not answer", vm.id, vm.host)),
+        Some(false) => {
+            RuleVerdict::raised(format!("VM {} is running on {}, but QEMU is not responding", vm.id, vm.host))
+        }
         None => {
-            let reason = reason!("{host} does not report whether QEMU answers", host = &vm.host);
+            let reason = reason!("{host} does not report whether QEMU is responding", host = &vm.host);
             RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason))
         }
     })

@@ -13,11 +13,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-memory-reclaimed",
-    description: "the host has taken back at least 5 % of the memory of the node's VM (ballooning; clears below 2 %). The API server or etcd may run out of memory",
-    title: "the hypervisor has taken memory back from {node}",
+    description: "the host has reclaimed at least 5% of the VM's memory through ballooning (resolves below 2%). The \
+                  API server or etcd may run out of memory",
+    title: "ballooning has reclaimed memory from {node}",
     next_steps: &[
-        "Give it back, and keep it, on {own-host}: `qm set {vm} --delete balloon`. The VM gets all its memory at once.",
-        "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
+        "On {own-host}, stop reclaiming memory from the VM: `qm set {vm} --delete balloon`. The VM gets its full \
+         memory back immediately.",
+        "If Terraform or Pulumi manages the VM, also disable ballooning there.",
     ],
     kubeadm_steps: &[],
     component: Component::Balloon,
@@ -39,7 +41,7 @@ pub(crate) static RAISED_FROM: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: None,
-    source: "of its memory; a balloon that is at rest is off by less",
+    source: "share of VM memory; an idle balloon deviates by less",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -50,7 +52,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "less than half of the limit that opens it",
+    source: "less than half the firing threshold",
 };
 
 const GIB: f64 = (1_u64 << 30) as f64;
@@ -68,6 +70,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         if reclaimed * 100.0 < total * limit || reclaimed <= 0.0 {
             return RuleVerdict::Clear;
         }
-        RuleVerdict::raised(format!("{} has taken back {reclaimed:.1} of {total:.1} GiB", vm.host)).with_severe(true)
+        RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} of {total:.1} GiB", vm.host)).with_severe(true)
     })
 }

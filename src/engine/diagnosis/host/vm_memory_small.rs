@@ -14,12 +14,15 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-memory-small",
-    description: "the node's VM has less than 4 GiB of memory. An API server needs more after an outage, when all clients connect again, and the kernel may then kill it",
-    title: "the virtual machine of {node} has little memory for a control plane",
+    description: "the node's VM has less than 4 GiB of memory. When all clients reconnect after an outage, the API \
+                  server needs more and may be OOM-killed",
+    title: "the {node} VM has too little memory for a control plane node",
     next_steps: &[
-        "Give it 5 GiB, on {own-host}: `qm set {vm} --memory 5120`. It counts from the next start of the VM.",
-        "Restart one node, on {own-host}: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
-        "If Terraform or Pulumi manages the VM, change its memory there, too.",
+        "On {own-host}, increase the VM's memory to 5 GiB: `qm set {vm} --memory 5120`. The change takes effect at \
+         the next VM start.",
+        "On {own-host}, reboot the VM: `qm reboot {vm}`. Wait until its etcd member is healthy before you reboot the \
+         next node.",
+        "If Terraform or Pulumi manages the VM, also change the memory there.",
     ],
     kubeadm_steps: &[],
     component: Component::Vm,
@@ -41,20 +44,20 @@ pub(crate) static RAISED_BELOW: Threshold = Threshold {
     min: 512.0,
     max: 1_048_576.0,
     constraint: None,
-    source: "what Talos recommends for a control plane; in incident B, 3 GiB were too few",
+    source: "the Talos recommendation for control plane nodes; 3 GiB was not enough in incident B",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |vm: &VirtualMachine| {
         let Some(memory) = vm.memory_bytes.map(|bytes| bytes / MIB) else {
-            let reason = reason!("{host} does not report its memory", host = &vm.host);
+            let reason = reason!("{host} does not report the VM's memory size", host = &vm.host);
             return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason));
         };
         let limit = view.threshold_count(&RAISED_BELOW);
         if memory >= limit {
             RuleVerdict::Clear
         } else {
-            RuleVerdict::raised(format!("{memory} MiB (limit {limit} MiB)"))
+            RuleVerdict::raised(format!("{memory} MiB (at least {limit} MiB recommended)"))
         }
     })
 }

@@ -15,11 +15,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-network-down",
-    description: "the node answers on no port for 90 s, although its VM runs and uses its processors as usual. The network in the VM or around it is broken",
-    title: "the virtual machine of {node} works, but its network does not",
+    description: "the node has been unreachable on all ports for 90s, although its VM is running with normal CPU \
+                  usage. Networking is broken inside the VM or on the path to it",
+    title: "the {node} VM is running but has no network connectivity",
     next_steps: &[
-        "If a network plugin or a network setting is being rolled out, stop that roll-out.",
-        "Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall on {own-host}: `qm config {vm}`.",
+        "If a CNI or network configuration change is rolling out, stop the rollout.",
+        "Check the IP address and link state on the VM console. On {own-host}, check the VM's bridge, VLAN and \
+         firewall settings: `qm config {vm}`.",
     ],
     kubeadm_steps: &[],
     component: Component::VmNetwork,
@@ -52,9 +54,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             return RuleVerdict::Clear;
         }
         if view.one_shot {
-            return RuleVerdict::Unknown(reason!("its VM works; one look cannot tell whether it reboots").into());
+            return RuleVerdict::Unknown(
+                reason!("the VM is running; a single check cannot tell whether it is rebooting").into(),
+            );
         }
-        RuleVerdict::raised(format!("VM {} runs on {} at {cpu:.0} % of its processors", vm.id, vm.host))
+        RuleVerdict::raised(format!("VM {} is running on {} at {cpu:.0}% CPU", vm.id, vm.host))
     })
 }
 

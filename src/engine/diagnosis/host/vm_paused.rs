@@ -12,10 +12,11 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-paused",
-    description: "the hypervisor reports that the node's virtual machine stands still: paused by a person or because of a disk error, suspended, or waiting after a reset (`prelaunch`)",
-    title: "the virtual machine of {node} is paused",
+    description: "Proxmox reports that the node's VM is paused (by an operator or after a disk error), suspended, or \
+                  waiting to be resumed after a reset (`prelaunch`)",
+    title: "the {node} VM is paused",
     next_steps: &[
-        "A full or broken disk pauses VMs. Check the storage first, on {own-host}: `pvesm status`.",
+        "On {own-host}, check for full or failed storage, which pauses VMs: `pvesm status`.",
         "Then resume the VM on {own-host}: `qm resume {vm}`.",
     ],
     kubeadm_steps: &[],

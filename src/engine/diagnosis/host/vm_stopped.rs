@@ -12,9 +12,9 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-stopped",
-    description: "the hypervisor reports that the node's virtual machine is stopped",
-    title: "the virtual machine of {node} is stopped",
-    next_steps: &["If nobody stopped it on purpose, start it on {own-host}: `qm start {vm}`."],
+    description: "Proxmox reports that the node's VM is stopped",
+    title: "the {node} VM is stopped",
+    next_steps: &["Unless the VM was stopped intentionally, start it on {own-host}: `qm start {vm}`."],
     kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Exited,
@@ -37,10 +37,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         }
         let details = match &vm.stopped_by {
             _ if vm.ha_state.as_deref().is_some_and(|state| HA_STARTING_STATES.contains(&state)) => {
-                ". HA is to start it again".to_owned()
+                "; Proxmox HA is expected to restart the VM".to_owned()
             }
             Some(VmStopInitiator::Guest) => {
-                ". No task stopped it: it crashed, or was killed or shut down from inside".to_owned()
+                " without a Proxmox stop task, so the VM crashed, was killed or was shut down from the guest OS"
+                    .to_owned()
             }
             Some(stopper) => format!(" by {stopper}"),
             None => String::new(),

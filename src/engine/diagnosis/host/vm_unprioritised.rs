@@ -15,11 +15,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-unprioritised",
-    description: "another VM on the host has as large a CPU share (cpuunits) as the node's VM. When the host is busy, the control plane gets no more CPU time than that VM",
-    title: "the virtual machine of {node} has no CPU priority on its host",
+    description: "another VM on the same host has an equal or higher CPU weight (cpuunits) than the node's VM. Under \
+                  CPU contention, the control plane gets no priority over that VM",
+    title: "the {node} VM has no CPU priority on its host",
     next_steps: &[
-        "Give it a larger share, on {own-host}: `qm set {vm} --cpuunits 1024`. Set worker VMs there to 100, such as: `qm set {guest} --cpuunits 100`.",
-        "If Terraform or Pulumi manages the VM, change `cpu.units` there, too.",
+        "On {own-host}, raise the VM's CPU weight: `qm set {vm} --cpuunits 1024`. Set the worker VMs on that host to \
+         100, for example: `qm set {guest} --cpuunits 100`.",
+        "If Terraform or Pulumi manages the VM, also change `cpu.units` there.",
     ],
     kubeadm_steps: &[],
     component: Component::Vm,
@@ -36,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// Returns the CPU share to compare with and its label: the largest of the other guests, or else the default.
 fn competing_share(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
     match vm.neighbour_cpu_units {
-        Some(units) => Some((units, "another VM there has")),
+        Some(units) => Some((units, "another VM has")),
         None => vm.cpu_units_default.map(|units| (units, "the default is")),
     }
 }
@@ -50,15 +52,15 @@ pub(crate) fn has_priority(vm: &VirtualMachine) -> bool {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     assess_with(view, subject, |vm: &VirtualMachine| {
         let (Some(units), Some((competing, label))) = (vm.cpu_units, competing_share(vm)) else {
-            let reason = reason!("{host} does not report its share", host = &vm.host);
+            let reason = reason!("{host} does not report the VM's CPU weight", host = &vm.host);
             return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason));
         };
         if units > competing {
             return RuleVerdict::Clear;
         }
-        let limit = vm.cpu_limit.map(|limit| format!("; its cpulimit {limit} holds it back, whatever its share"));
+        let limit = vm.cpu_limit.map(|limit| format!("; cpulimit {limit} throttles the VM regardless of its weight"));
         RuleVerdict::raised(format!(
-            "cpuunits {units} on {}, and {label} {competing}{}",
+            "cpuunits is {units} on {}, while {label} {competing}{}",
             vm.host,
             limit.unwrap_or_default()
         ))

@@ -12,10 +12,11 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "voters-share-host",
-    description: "so many members of etcd run on one host that etcd loses quorum if this host fails",
-    title: "etcd loses quorum if one hypervisor host fails",
+    description: "so many etcd members run on the same host that etcd loses quorum if that host fails",
+    title: "a single Proxmox host failure would break etcd quorum",
     next_steps: &[
-        "While all members of etcd work, move one control-plane VM to another host. On {voter-host}: `qm migrate {voter} {free-host} --online --with-local-disks`.",
+        "While all etcd members are healthy, migrate one control plane VM off {voter-host}: `qm migrate {voter} \
+         {free-host} --online --with-local-disks`.",
     ],
     kubeadm_steps: &[],
     component: Component::Host,
@@ -47,7 +48,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         (Some((host, nodes)), _) => {
             let names = nodes.join(", ");
             let count = nodes.len();
-            RuleVerdict::raised(format!("{count} of {voters} voters are on {host}: {names}; quorum needs {quorum}"))
+            RuleVerdict::raised(format!(
+                "{names} run on {host} ({count} of {voters} voting members; quorum requires {quorum})"
+            ))
         }
         (None, Some(reason)) => RuleVerdict::Unknown(reason),
         (None, None) => RuleVerdict::Clear,

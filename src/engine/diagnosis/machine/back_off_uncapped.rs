@@ -15,11 +15,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "back-off-uncapped",
-    description: "a kubelet waited for more than a minute before it started the API server's container again; since Kubernetes 1.35 a setting caps that wait",
-    title: "kubelets may wait up to 5 minutes before they restart a crashed API server",
+    description: "a kubelet waited more than a minute before restarting the API server container. Kubernetes 1.35 \
+                  and later can cap this restart backoff",
+    title: "CrashLoopBackOff can delay an API server restart by up to 5 minutes",
     next_steps: &[
-        "Kubernetes 1.35 or newer: set `crashLoopBackOff: { maxContainerRestartPeriod: 60s }` in the kubelet's configuration.",
-        "On Talos it belongs under `machine.kubelet.extraConfig`. If the configuration has a document `KubeletConfig` (1.14 and newer), under `config` there.",
+        "On Kubernetes 1.35 or later, set `crashLoopBackOff: { maxContainerRestartPeriod: 60s }` in the kubelet \
+         configuration.",
+        "On Talos, put the setting under `machine.kubelet.extraConfig`. If the machine configuration has a \
+         `KubeletConfig` document (Talos 1.14 and later), put it under `config` in that document.",
     ],
     kubeadm_steps: &[],
     component: Component::Kubelet,
@@ -42,7 +45,7 @@ pub(crate) static MAX_BACK_OFF: Threshold = Threshold {
     min: 1.0,
     max: 299.0,
     constraint: None,
-    source: "an API server that starts again within a minute needs no restart of its kubelet",
+    source: "a restart backoff of up to a minute does not justify a kubelet restart",
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
@@ -51,7 +54,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     for node in view.nodes() {
         match view.get::<KubeletLog>(node) {
             Ok(KubeletLog { back_off: Some(back_off), .. }) if back_off.length > limit => {
-                return RuleVerdict::raised(format!("the kubelet of {node} waited {}", HumanDuration(back_off.length)));
+                return RuleVerdict::raised(format!(
+                    "the restart backoff on {node} reached {}",
+                    HumanDuration(back_off.length)
+                ));
             }
             Ok(_) => {}
             Err(reason) => unknown = Some(reason.on_node(node)),

@@ -11,11 +11,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "boot-unfinished",
-    description: "etcd and the kubelet have run for 10 minutes, and Talos still reports the stage `booting`. It waits for another service, and reboots the machine 70 minutes after its start",
-    title: "{node} has not finished its boot, and will reboot by itself",
+    description: "etcd and the kubelet have been running for 10 minutes, but Talos is still in the `booting` stage. \
+                  Talos is waiting for another service and will reboot the node 70 minutes after the boot began",
+    title: "{node} has not finished booting and will reboot automatically",
     next_steps: &[
-        "See which service is not up: `talosctl -n {address} services`.",
-        "If it belongs to an extension, configure the extension or remove it. Give this image to no other node.",
+        "Find the service that is not up: `talosctl -n {address} services`.",
+        "If the service belongs to a system extension, configure or remove the extension. Do not roll this image out \
+         to other nodes.",
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
@@ -45,6 +47,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         // A one-shot check can only infer the boot duration from the uptime.
         None if view.one_shot => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::MachineMetrics)),
         Some(uptime) if view.one_shot && uptime < RULE.timing.open_after => RuleVerdict::Clear,
-        _ => RuleVerdict::raised("its stage is booting, although etcd and the kubelet run".to_owned()),
+        _ => RuleVerdict::raised(
+            "Talos is still in the booting stage, although etcd and the kubelet are running".to_owned(),
+        ),
     }
 }

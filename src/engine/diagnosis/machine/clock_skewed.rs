@@ -17,11 +17,12 @@ use crate::time::{HumanDuration, MonotonicTime};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "clock-skewed",
-    description: "the machine's clock is at least 1 s off defib's clock, measurement error excluded (clears below 0.5 s)",
-    title: "the clock of {node} is wrong",
+    description: "the node's clock differs from defib's clock by at least 1s, after allowing for measurement error \
+                  (resolves below 0.5s)",
+    title: "the clock on {node} is out of sync",
     next_steps: &[
-        "Compare it with its time server: `talosctl -n {address} time`.",
-        "If all nodes are off by the same time, check their time server, and defib's host: `date`.",
+        "Compare the node's clock with its NTP server: `talosctl -n {address} time`.",
+        "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
     ],
     kubeadm_steps: &[],
     component: Component::Clock,
@@ -43,7 +44,7 @@ pub(crate) static RAISED_FROM: Threshold = Threshold {
     min: 0.05,
     max: 3_600.0,
     constraint: None,
-    source: "where etcd warns of a peer's clock (rafthttp)",
+    source: "the clock drift at which etcd logs a warning (rafthttp)",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -54,7 +55,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 3_600.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "half of the limit that opens it",
+    source: "half the firing threshold",
 };
 
 /// Certificates are backdated by minutes to an hour. A node with a larger clock skew rejects them.
@@ -71,7 +72,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let Some(offset) = machine.clock_offset_ms else {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::MachineMetrics,
-            reason!("Talos did not report its time"),
+            reason!("Talos did not report the node's time"),
         ));
     };
     let min_skew_ms = offset.unsigned_abs().saturating_sub(machine.clock_uncertainty_ms);
@@ -90,7 +91,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let direction = if offset < 0 { "behind" } else { "ahead of" };
     let skew = HumanDuration(Duration::from_millis(offset.unsigned_abs()));
     RuleVerdict::raised(format!(
-        "{skew} {direction} defib's clock (limit {}){explanation}",
+        "{skew} {direction} defib's clock (threshold {}){explanation}",
         HumanDuration(view.threshold_duration(&RAISED_FROM))
     ))
     .with_minor(is_local_fault || skew.0 < CERTIFICATE_SKEW_LIMIT)
@@ -103,9 +104,9 @@ fn attribute_skew(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static st
     };
     match view.store.windows.last_clock_jump(node) {
         Some(at) if !jumped_locally(at) => {
-            (false, "; the clocks of all nodes jumped, and defib's did not: their time server is wrong")
+            (false, "; all node clocks jumped but defib's clock did not, so the nodes' NTP server is wrong")
         }
-        Some(_) => (true, "; all nodes agree, and defib's own clock jumped"),
-        None => (true, "; all nodes agree, so defib's clock is probably wrong"),
+        Some(_) => (true, "; the node clocks agree, and defib's clock jumped"),
+        None => (true, "; the node clocks agree, so defib's clock is probably wrong"),
     }
 }

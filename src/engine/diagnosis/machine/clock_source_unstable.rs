@@ -13,11 +13,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "clock-source-unstable",
-    description: "the kernel marked its clock source (usually TSC) unstable within the last hour. Time on this node may jump",
-    title: "the clock source of {node} is unstable",
+    description: "the kernel marked its clock source (usually TSC) as unstable in the last hour. The time on this \
+                  node may jump",
+    title: "the clock source on {node} is unstable",
     next_steps: &[
         "Check the clock: `talosctl -n {address} time`.",
-        "See whether the hypervisor paused or moved the VM.",
+        "Check whether the hypervisor paused or migrated the VM.",
     ],
     kubeadm_steps: &[],
     component: Component::Clock,

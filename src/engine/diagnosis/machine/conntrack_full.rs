@@ -10,11 +10,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "conntrack-full",
-    description: "the kernel reported within the last 10 minutes that its connection table is full. New connections to this node fail",
-    title: "the connection table of {node} is full",
+    description: "the kernel reported a full conntrack table in the last 10 minutes. New connections to this node fail",
+    title: "the conntrack table on {node} is full",
     next_steps: &[
-        "See how full it is: `talosctl -n {address} read /proc/sys/net/netfilter/nf_conntrack_count`.",
-        "Stop what opens so many connections, or raise `net.netfilter.nf_conntrack_max` under `machine.sysctls`.",
+        "Check the number of conntrack entries: `talosctl -n {address} read \
+         /proc/sys/net/netfilter/nf_conntrack_count`.",
+        "Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under \
+         `machine.sysctls`.",
     ],
     kubeadm_steps: &[],
     component: Component::Network,

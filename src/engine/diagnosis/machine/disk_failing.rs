@@ -15,11 +15,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "disk-failing",
-    description: "the kernel reported an error of a disk or a filesystem of this machine within the last hour, or one that stays until somebody repairs it",
-    title: "a disk of {node} has errors",
+    description: "the kernel reported a disk or filesystem error on this node in the last hour, or a permanent error \
+                  that needs manual repair",
+    title: "{node} has disk errors",
     next_steps: &[
-        "See its errors: `talosctl -n {address} dmesg`.",
-        "Take a snapshot of etcd now: `defib snapshot`. Then replace the disk.",
+        "Check the kernel log: `talosctl -n {address} dmesg`.",
+        "Take an etcd snapshot now: `defib snapshot`. Then replace the disk.",
     ],
     kubeadm_steps: &[],
     component: Component::Disk,
@@ -42,7 +43,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     match view.failing_disk(node) {
         Some((error, age)) => {
-            RuleVerdict::raised(format!("{}, {} ago: {}", error.device, HumanDuration(age), error.line))
+            RuleVerdict::raised(format!("error on {} {} ago ({})", error.device, HumanDuration(age), error.line))
                 .with_onset_age(age + if error.line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
                 .with_last_occurrence(age)
                 .with_severe(error.persistent)

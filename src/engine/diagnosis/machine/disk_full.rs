@@ -15,11 +15,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-disk-full",
-    description: "less than 256 MB, and less than 10 %, of a disk of this machine is free (clears from 1 GB or 15 %). etcd stops when a write fails, and containers cannot start",
-    title: "a disk of {node} is full",
+    description: "a disk on this node has less than 256 MB and less than 10% free (resolves at 1 GB or 15%). etcd \
+                  exits when a write fails, and containers cannot start",
+    title: "a disk on {node} is full",
     next_steps: &[
-        "See what fills it: `talosctl -n {address} usage /var --depth 2`.",
-        "Free space now, or enlarge the disk.",
+        "Check disk usage: `talosctl -n {address} usage /var --depth 2`.",
+        "Free up space now, or expand the disk.",
     ],
     kubeadm_steps: &[],
     component: Component::Disk,
@@ -41,7 +42,7 @@ pub(crate) static RAISED_BELOW: Threshold = Threshold {
     min: 1.0,
     max: 1_000_000.0,
     constraint: None,
-    source: "four segments of etcd's log (wal.SegmentSizeBytes)",
+    source: "four etcd WAL segments (wal.SegmentSizeBytes)",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
@@ -52,7 +53,7 @@ pub(crate) static CLEAR_FROM: Threshold = Threshold {
     min: 1.0,
     max: 4_000_000.0,
     constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
-    source: "four times the limit that opens it",
+    source: "four times the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -65,7 +66,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         |fs: &&FilesystemUsage| if was_open { is_below(view, fs, &CLEAR_FROM, true) } else { is_full(view, fs) };
     match filesystems.iter().filter(lacks_space).min_by_key(|fs| fs.available_bytes) {
         Some(full) => RuleVerdict::raised(format!(
-            "{} (limit {} MB)",
+            "{} (threshold {} MB)",
             disk_low::describe_free_space(full),
             view.threshold_count(&RAISED_BELOW)
         ))

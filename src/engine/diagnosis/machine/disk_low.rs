@@ -14,9 +14,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-disk-low",
-    description: "less than 10 % of a disk of this machine is free (clears from 15 %). The kubelet evicts pods to make room. When the disk is full, etcd stops",
-    title: "a disk of {node} is nearly full",
-    next_steps: &["See what fills it: `talosctl -n {address} usage /var --depth 2`."],
+    description: "a disk on this node has less than 10% free (resolves at 15%). The kubelet evicts pods to reclaim \
+                  space. If the disk fills up, etcd exits",
+    title: "a disk on {node} is almost full",
+    next_steps: &["Check disk usage: `talosctl -n {address} usage /var --depth 2`."],
     kubeadm_steps: &[],
     component: Component::Disk,
     failure_mode: FailureMode::Standalone,
@@ -37,7 +38,7 @@ pub(crate) static RAISED_BELOW: Threshold = Threshold {
     min: 1.0,
     max: 99.0,
     constraint: None,
-    source: "where the kubelet begins to evict (nodefs.available)",
+    source: "the kubelet's eviction threshold (nodefs.available)",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
@@ -48,7 +49,7 @@ pub(crate) static CLEAR_FROM: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
-    source: "where the kubelet stops to collect images (imagefs.available)",
+    source: "the kubelet's threshold for reclaiming image space (imagefs.available)",
 };
 
 const MIB: u64 = 1024 * 1024;
@@ -61,7 +62,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     };
     match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
         Some(low) if is_low(view, low, was_open) => RuleVerdict::raised(format!(
-            "{}, {} % (limit {} %)",
+            "{} ({}%, threshold {}%)",
             describe_free_space(low),
             free_percent(low),
             view.threshold_count(&RAISED_BELOW)
@@ -82,5 +83,5 @@ pub(super) fn is_low(view: &ClusterView<'_>, fs: &FilesystemUsage, was_open: boo
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
     let available = fs.available_bytes / MIB;
     let size = fs.size_bytes / MIB;
-    format!("{available} MiB of {size} MiB free at {}", fs.mounted_on)
+    format!("{available} MiB of {size} MiB free on {}", fs.mounted_on)
 }

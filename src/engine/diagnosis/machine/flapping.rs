@@ -14,9 +14,11 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-flapping",
-    description: "the machine rebooted at least twice within an hour",
-    title: "{node} rebooted several times within an hour",
-    next_steps: &["See why: `talosctl -n {address} dmesg`. Check its power supply and its hypervisor, too."],
+    description: "the node rebooted at least twice in the last hour",
+    title: "{node} rebooted repeatedly in the last hour",
+    next_steps: &[
+        "Check the kernel log: `talosctl -n {address} dmesg`. Also check the node's power supply and hypervisor.",
+    ],
     kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Exhausted,
@@ -37,7 +39,7 @@ pub(crate) static BOOT_LIMIT: Threshold = Threshold {
     min: 1.0,
     max: 64.0,
     constraint: None,
-    source: "one start is a reboot, two are a loop",
+    source: "a second reboot indicates a reboot loop",
 };
 
 pub(crate) static BOOT_WINDOW: Threshold = Threshold {
@@ -48,7 +50,7 @@ pub(crate) static BOOT_WINDOW: Threshold = Threshold {
     min: 60.0,
     max: 86_400.0,
     constraint: None,
-    source: "the watchdogs that incident A wished for bite within minutes",
+    source: "the watchdogs proposed after incident A trigger within minutes",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
@@ -57,7 +59,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let boots = view.store.windows.boots_since(node, view.now - window);
     if boots as u64 >= view.threshold_count(&BOOT_LIMIT) {
         let last_boot_age = view.store.windows.last_boot(node).map_or(window, |at| view.now.since(at));
-        return RuleVerdict::raised(format!("{boots} reboots within {}", HumanDuration(window)))
+        let noun = if boots == 1 { "reboot" } else { "reboots" };
+        return RuleVerdict::raised(format!("{boots} {noun} in the last {}", HumanDuration(window)))
             .with_last_occurrence(last_boot_age);
     }
     // A machine that is currently down may still be flapping.

@@ -14,16 +14,19 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-frozen",
-    description: "the machine accepts TCP connections, but Talos, etcd and the API server do not answer. It is frozen, gets no CPU time, or waits for its disk",
-    title: "{node} accepts connections, but no program on it answers",
+    description: "the node accepts TCP connections, but Talos, etcd and the API server are not responding. The node \
+                  is frozen, starved of CPU or blocked on disk I/O",
+    title: "{node} accepts TCP connections but is unresponsive",
     next_steps: &[
-        "If {own-host} is busy, limit the busiest other VM there, and wait a minute: `qm set {neighbour} --cpulimit {cores}`.",
-        "If it stays frozen, press the reset button of {node}, or on {own-host}: `qm reset {vm}`. Do not use `talosctl reset`: it erases the node.",
-        "If it freezes again, check its storage.",
+        "If {own-host} is under high load, throttle its busiest neighboring VM: `qm set {neighbour} --cpulimit \
+         {cores}`. Then wait a minute.",
+        "If {node} stays frozen, press its reset button or reset the VM on {own-host}: `qm reset {vm}`. Do not use \
+         `talosctl reset`, which erases the node.",
+        "If the node freezes again, check its storage.",
     ],
     kubeadm_steps: &[
-        "Power-cycle {node} in its hypervisor or at its console.",
-        "If it freezes again, check its storage.",
+        "Power-cycle {node} from its hypervisor or console.",
+        "If the node freezes again, check its storage.",
     ],
     component: Component::Machine,
     failure_mode: FailureMode::Unresponsive,
@@ -69,7 +72,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         }
         None => {
             let reason = reason!(
-                "{silent} of its servers do not answer, and {needed} are needed to tell",
+                "too few services timed out to confirm a freeze ({silent} of {needed} required)",
                 silent = unresponsive.len(),
                 needed = MIN_UNRESPONSIVE
             );

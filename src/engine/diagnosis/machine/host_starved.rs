@@ -23,12 +23,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-starved",
-    description: "the hypervisor gave at least 20 % of the node's CPU time to others over half a minute (steal time; clears below 10 %), or the node's VM waited for a CPU at least half of the time (clears below 25 %). etcd and the API server get slow",
-    title: "the hypervisor gives {node} too little CPU time",
+    description: "CPU steal on the node averaged at least 20% over 30s (resolves below 10%), or CPU pressure on its \
+                  VM reached 50% (resolves below 25%). etcd and the API server slow down",
+    title: "{node} is starved of CPU by its hypervisor",
     next_steps: &[
-        "Limit the busiest other VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`. If needed, limit the next one.",
-        "If a backup runs, limit it (`bwlimit`), or run it at another hour{pause-scrub}.",
-        "Give {node} more CPU time than the workers get, on {own-host}: `{prioritise}`.",
+        "Throttle the busiest neighboring VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`. If that is not \
+         enough, throttle the next busiest.",
+        "If a backup is running, throttle it (`bwlimit`) or reschedule it{pause-scrub}.",
+        "On {own-host}, give {node} CPU priority over the workers: `{prioritise}`.",
     ],
     kubeadm_steps: &[],
     component: Component::Cpu,
@@ -50,7 +52,7 @@ pub(crate) static RAISED_FROM: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: None,
-    source: "steal; incident A: far above it, of all processor time",
+    source: "CPU steal as a share of total CPU time; incident A was far above this value",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -61,7 +63,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "half of the limit that opens it",
+    source: "half the firing threshold",
 };
 
 pub(crate) static PRESSURE_FROM: Threshold = Threshold {
@@ -72,7 +74,7 @@ pub(crate) static PRESSURE_FROM: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: None,
-    source: "CPU pressure of the VM; one of four virtual CPUs waits half of the time at a steal of 16 %",
+    source: "CPU pressure on the VM; with 4 vCPUs, 50% pressure corresponds to 16% CPU steal",
 };
 
 pub(crate) static PRESSURE_CLEAR_BELOW: Threshold = Threshold {
@@ -83,7 +85,7 @@ pub(crate) static PRESSURE_CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtMost(&PRESSURE_FROM)),
-    source: "half of the limit that opens it; a steal of 7 %",
+    source: "half the firing threshold; corresponds to 7% CPU steal",
 };
 
 /// The host averages CPU pressure over this window.
@@ -173,7 +175,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         CpuStarvation::Steal(_) => view.store.windows.steal_onset(node).map_or(Duration::ZERO, |at| view.now.since(at)),
         CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
     };
-    RuleVerdict::raised(format!("{} {percent:.0} % (limit {limit:.0} %){host}{limit_hint}", starvation.metric_name()))
+    RuleVerdict::raised(format!("{} {percent:.0}% (threshold {limit:.0}%){host}{limit_hint}", starvation.metric_name()))
         .with_onset_age(onset_age)
         .with_severe(starvation.is_severe(view))
 }
@@ -184,7 +186,7 @@ fn describe_host_load(view: &ClusterView<'_>, node: &NodeName) -> Option<String>
     let name = &host.name;
     let percent = host.cpu_percent?;
     let consumers = describe_cpu_consumers(view, host);
-    Some(format!("; {name} is at {percent:.0} %{consumers}"))
+    Some(format!("; {name} is at {percent:.0}% CPU{consumers}"))
 }
 
 /// Describes the `cpulimit` of the node's VM and how to remove it, as a sentence suffix.
@@ -192,5 +194,5 @@ fn describe_cpu_limit(view: &ClusterView<'_>, node: &NodeName) -> Option<String>
     let vm = view.get::<VirtualMachine>(node).ok()?;
     let id = vm.id;
     let limit = vm.cpu_limit?;
-    Some(format!("; its own cpulimit {limit} holds it back, too. To remove it: `qm set {id} --delete cpulimit`"))
+    Some(format!("; the VM is also throttled by cpulimit {limit} (remove it with `qm set {id} --delete cpulimit`)"))
 }

@@ -15,11 +15,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kernel-stalled",
-    description: "the kernel reported within the last 10 minutes that a task hangs or that a CPU is stuck. etcd and the API server on this node may pause",
-    title: "tasks hang on {node}",
+    description: "the kernel reported a hung task or a CPU lockup in the last 10 minutes. etcd and the API server on \
+                  this node may stall",
+    title: "the kernel on {node} reports hung tasks or CPU lockups",
     next_steps: &[
-        "See what they wait for: `talosctl -n {address} dmesg`.",
-        "Check the disk, and the load of the host.",
+        "Check the kernel log for stack traces: `talosctl -n {address} dmesg`.",
+        "Check the node's disk and the load on its host.",
     ],
     kubeadm_steps: &[],
     component: Component::Kernel,
@@ -49,7 +50,7 @@ pub(super) fn assess_kernel_log(
     };
     let recent = stalls.into_iter().filter(|(stall, age)| kinds.contains(&stall.kind) && *age < window);
     match recent.min_by_key(|(_, age)| *age) {
-        Some((stall, age)) => RuleVerdict::raised(format!("{} ago: {}", HumanDuration(age), stall.line))
+        Some((stall, age)) => RuleVerdict::raised(format!("logged {} ago ({})", HumanDuration(age), stall.line))
             .with_onset_age(age + stall.duration())
             .with_last_occurrence(age),
         None => RuleVerdict::Clear,

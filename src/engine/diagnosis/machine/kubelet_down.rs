@@ -9,11 +9,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-down",
-    description: "Talos reports that the kubelet does not run. If the API server on this node crashes, nothing restarts it",
-    title: "the kubelet of {node} does not run",
+    description: "Talos reports that the kubelet is not running. If the API server on this node crashes, it will not \
+                  be restarted",
+    title: "the kubelet on {node} is not running",
     next_steps: &[
-        "See why: `talosctl -n {address} service kubelet`. If it ran before: `talosctl -n {address} logs kubelet`.",
-        "If nobody upgrades or restarts the node, start it: `talosctl -n {address} service kubelet start`.",
+        "Check the service status: `talosctl -n {address} service kubelet`. If the kubelet was running earlier, \
+         check its logs: `talosctl -n {address} logs kubelet`.",
+        "Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n {address} service kubelet \
+         start`.",
     ],
     kubeadm_steps: &[],
     component: Component::Kubelet,
@@ -37,10 +40,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     match services.kubelet() {
         Some(kubelet) if kubelet.is_running() => RuleVerdict::Clear,
         Some(kubelet @ NodeService { state_name, last_event, .. }) => {
-            let detail = if last_event.is_empty() { String::new() } else { format!(": {last_event}") };
+            let detail = if last_event.is_empty() { String::new() } else { format!(" ({last_event})") };
             RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
                 .with_self_explained(!kubelet.has_failed())
         }
-        None => RuleVerdict::Unknown(reason!("Talos lists no kubelet").into()),
+        None => RuleVerdict::Unknown(reason!("Talos does not list a kubelet service").into()),
     }
 }

@@ -20,9 +20,11 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-left-stopped",
-    description: "defib's restart of the kubelet was interrupted after Talos had stopped it, and Talos does not start it again. If the API server on this node crashes, nothing restarts it. In mode `ask` or `act`, defib starts the kubelet once by itself",
-    title: "a restart by defib was cut off and left the kubelet of {node} stopped",
-    next_steps: &["Start it: `talosctl -n {address} service kubelet start`."],
+    description: "a kubelet restart by defib was interrupted after Talos stopped the service, and Talos will not \
+                  start it again. If the API server on this node crashes, it will not be restarted. In `ask` or \
+                  `act` mode, defib makes one automatic attempt to start the kubelet",
+    title: "an interrupted restart by defib left the kubelet on {node} stopped",
+    next_steps: &["Start the kubelet: `talosctl -n {address} service kubelet start`."],
     kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Invalid,
@@ -43,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Err(reason) => RuleVerdict::Unknown(reason),
         Ok(None) => RuleVerdict::Clear,
         Ok(Some((restart, state))) => RuleVerdict::raised(format!(
-            "{id} is stopped ({state}): defib's restart {run} was interrupted",
+            "{id} is stopped ({state}) because defib's restart {run} was interrupted",
             id = service.id(),
             run = restart.run,
         )),
@@ -68,14 +70,14 @@ pub(crate) fn find_interrupted_restart<'a>(
     let status = match service {
         RestartableService::Kubelet => services.kubelet(),
     };
-    let status = status.ok_or_else(|| reason!("Talos lists no {service}", service = service.id()))?;
+    let status = status.ok_or_else(|| reason!("Talos does not list a {service} service", service = service.id()))?;
     if !status.is_stopped() {
         return Ok(None);
     }
     let clock = view.node_clock(node).ok_or_else(|| view.unknown_reason(node, ProbeKind::MachineMetrics))?;
     let ran_at = status
         .ran_at
-        .ok_or_else(|| reason!("Talos does not report when {service} ran last", service = service.id()))?;
+        .ok_or_else(|| reason!("Talos does not report when {service} last ran", service = service.id()))?;
     // The restart stops the service just after its reservation. A stop at any other time was not caused by defib.
     let stopped_for = clock.since(ran_at);
     let stopped_by_defib = stopped_for <= restart.age + STOPPED_WITHIN && restart.age <= stopped_for + STOPPED_WITHIN;

@@ -8,11 +8,12 @@ use crate::state::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-unhealthy",
-    description: "Talos reports that the kubelet runs, but fails its health check. The node becomes NotReady. If its API server crashes, the kubelet may not restart it",
-    title: "the kubelet of {node} fails its health check",
+    description: "Talos reports that the kubelet is running but failing its health check. The node becomes NotReady. \
+                  If the API server on this node crashes, the kubelet may not restart it",
+    title: "the kubelet on {node} is failing its health check",
     next_steps: &[
-        "See why: `talosctl -n {address} logs kubelet`.",
-        "If the log names no cause, restart it: `talosctl -n {address} service kubelet restart`.",
+        "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
+        "If the logs show no cause, restart the kubelet: `talosctl -n {address} service kubelet restart`.",
     ],
     kubeadm_steps: &[],
     component: Component::Kubelet,
@@ -38,7 +39,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
     if view.one_shot {
         return RuleVerdict::Unknown(
-            reason!("the kubelet failed its last health check; a single check cannot tell whether that lasts").into(),
+            reason!(
+                "the kubelet failed its last health check; a single check cannot tell whether the failure is persistent"
+            )
+            .into(),
         );
     }
     RuleVerdict::raised("Talos reports the kubelet as running but unhealthy".to_owned())

@@ -16,11 +16,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-wedged",
-    description: "the kubelet is healthy but has not started the API server's static pod for 3 minutes. It is not in back-off and logs no error",
-    title: "the kubelet of {node} runs, but does not start the API server",
+    description: "the kubelet is healthy but has not started the API server static pod for 3 minutes. The pod is not \
+                  in CrashLoopBackOff, and the kubelet has logged no error",
+    title: "the kubelet on {node} is running but not starting the API server",
     next_steps: &[
-        "See its log: `talosctl -n {address} logs kubelet`.",
-        "Restart it: `talosctl -n {address} service kubelet restart`.",
+        "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
+        "Restart the kubelet: `talosctl -n {address} service kubelet restart`.",
     ],
     kubeadm_steps: &[],
     component: Component::Kubelet,
@@ -60,7 +61,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         return RuleVerdict::Clear;
     }
     if view.one_shot {
-        return RuleVerdict::Unknown(reason!("the API server does not run; one look cannot tell for how long").into());
+        return RuleVerdict::Unknown(
+            reason!("the API server is not running; a single check cannot tell for how long").into(),
+        );
     }
-    RuleVerdict::raised("kubelet healthy, no back-off, no error; the API server's container does not run".to_owned())
+    RuleVerdict::raised(
+        "the API server container is not running, although the kubelet is healthy and reports no \
+        CrashLoopBackOff or error"
+            .to_owned(),
+    )
 }

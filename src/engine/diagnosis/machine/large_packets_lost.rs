@@ -13,11 +13,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "large-packets-lost",
-    description: "etcd and the API server answer small requests at once, while large answers of two different servers on this node time out for 30 s. The MTU is probably wrong somewhere on the way",
-    title: "large packets from {node} seem to get lost",
+    description: "etcd and the API server respond quickly to small requests, but large responses from two different \
+                  services on this node have timed out for 30s. The likely cause is an MTU mismatch on the network \
+                  path",
+    title: "large packets from {node} appear to be dropped",
     next_steps: &[
-        "Try it, from defib's host and from another node: `ping -M do -s 1472 {address}`.",
-        "Give the node, its bridge, its switch and every tunnel on the way the same MTU.",
+        "Test the path MTU from defib's host and from another node: `ping -M do -s 1472 {address}`.",
+        "Set the same MTU on the node, its bridge, its switch and every tunnel on the path.",
     ],
     kubeadm_steps: &[],
     component: Component::Network,
@@ -51,10 +53,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let vip_lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let mut lost = Vec::new();
     if timed_out(view.lookup_node(node, ProbeKind::EtcdMetrics)) {
-        lost.push("etcd's metrics");
+        lost.push("etcd metrics requests");
     }
     if timed_out(view.lookup_node(node, ProbeKind::NodeServices)) {
-        lost.push("Talos's services");
+        lost.push("Talos service list requests");
     }
     if holds_vip
         && timed_out(vip_lookup)
@@ -65,5 +67,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if !is_fast || lost.len() < 2 {
         return RuleVerdict::Clear;
     }
-    RuleVerdict::raised(format!("small answers come at once; {} time out", lost.join(" and "))).with_severe(true)
+    RuleVerdict::raised(format!("small requests succeed quickly, but {} time out", lost.join(" and ")))
+        .with_severe(true)
 }

@@ -11,11 +11,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-leaving",
-    description: "Cluster API deletes the node's Machine, or has deleted it. This is maintenance: it explains what stops on the node, and defib repairs nothing there",
-    title: "Cluster API takes {node} out of the cluster (maintenance)",
+    description: "Cluster API is deleting or has deleted the node's Machine. defib treats failures on this node as \
+                  planned maintenance and does not repair them",
+    title: "Cluster API is removing {node} from the cluster (maintenance)",
     next_steps: &[
-        "Do not repair {node}. If nobody wanted this, pause the Cluster in the management cluster before the next Machine goes.",
-        "When {node} is gone, replace it by its successor in defib.yaml, and run `defib reload`.",
+        "Do not repair {node}. If the removal is unintended, pause the Cluster resource in the management cluster \
+         before the next Machine is deleted.",
+        "After {node} is removed, replace it with the new node in defib.yaml and run `defib reload`.",
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
@@ -31,8 +33,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     match subject.node().and_then(|node| view.cluster_api(node)).and_then(|(marks, _)| marks.replacement) {
-        Some(MachineReplacement::Deleting) => RuleVerdict::raised("its Machine is being deleted".to_owned()),
-        Some(MachineReplacement::Deleted) => RuleVerdict::raised("its Machine was deleted".to_owned()),
+        Some(MachineReplacement::Deleting) => RuleVerdict::raised("the node's Machine is being deleted".to_owned()),
+        Some(MachineReplacement::Deleted) => RuleVerdict::raised("the node's Machine was deleted".to_owned()),
         _ => RuleVerdict::Clear,
     }
 }

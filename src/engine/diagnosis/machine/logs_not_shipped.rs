@@ -14,11 +14,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "logs-not-shipped",
-    description: "defib has received no log line from the machine for ten minutes. If the machine fails, its last logs are lost",
-    title: "{node} sends no logs",
+    description: "defib has received no logs from the node for 10 minutes. If the node fails, its most recent logs \
+                  will be lost",
+    title: "{node} is not sending logs",
     next_steps: &[
-        "See who sends lines: `defib logs`. A node that sends from another address is listed by that address.",
-        "Make Talos send its logs to defib, and open the port of `logs.listen` to the nodes. `defib audit` prints the patch.",
+        "Check which nodes are sending logs: `defib logs`. A node that sends from a different address is listed \
+         under that address.",
+        "Configure Talos to send logs to defib, and allow the nodes to reach the `logs.listen` port. `defib audit` \
+         prints the patch.",
     ],
     kubeadm_steps: &[],
     component: Component::Talos,
@@ -40,7 +43,7 @@ pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
     min: 60.0,
     max: 86_400.0,
     constraint: None,
-    source: "an idle machine is not silent: its API server has etcd compacted every 5 minutes, and etcd writes a line of it; two of them",
+    source: "two compaction intervals; even on an idle node, etcd logs a compaction every 5 minutes",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
@@ -53,8 +56,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if gap <= limit {
         RuleVerdict::Clear
     } else if ever_received {
-        RuleVerdict::raised(format!("no log line for {}", HumanDuration(gap)))
+        RuleVerdict::raised(format!("no logs received for {}", HumanDuration(gap)))
     } else {
-        RuleVerdict::raised(format!("no log line since defib began to listen, {} ago", HumanDuration(gap)))
+        RuleVerdict::raised(format!("no logs received since defib started listening {} ago", HumanDuration(gap)))
     }
 }

@@ -17,10 +17,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-memory-short",
-    description: "less than 10 % of the machine's memory is available (clears from 15 %). The kernel may soon kill a process, such as the API server",
-    title: "{node} is short of memory",
+    description: "less than 10% of the node's memory is available (resolves at 15%). The API server or another \
+                  process may soon be OOM-killed",
+    title: "{node} is low on memory",
     next_steps: &[
-        "{see-users}: `talosctl -n {address} processes --sort rss`. If one process grows without end, more memory only buys time.",
+        "{see-users}: `talosctl -n {address} processes --sort rss`. If a process keeps growing, adding memory only \
+         buys time.",
         ADD_MEMORY_STEP,
         RAISE_REQUEST_STEP,
     ],
@@ -44,7 +46,7 @@ pub(crate) static RAISED_BELOW: Threshold = Threshold {
     min: 1.0,
     max: 99.0,
     constraint: None,
-    source: "of MemAvailable; incident B: 3 GiB, all of them used",
+    source: "based on MemAvailable; in incident B, all 3 GiB were in use",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
@@ -55,7 +57,7 @@ pub(crate) static CLEAR_FROM: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
-    source: "half more than the limit that opens it",
+    source: "1.5 times the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -69,7 +71,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let Some(percent) = available.saturating_mul(100).checked_div(total) else {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::MachineMetrics,
-            reason!("Talos reports no memory"),
+            reason!("Talos did not report memory metrics"),
         ));
     };
     let limit = view.threshold_count(&RAISED_BELOW);
@@ -81,7 +83,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let total_mib = total / MIB;
     let growth = memory::describe_growth(view, node, Duration::ZERO);
     RuleVerdict::raised(format!(
-        "{available_mib} MiB of {total_mib} MiB available, {percent} % (limit {limit} %){growth}"
+        "{available_mib} MiB of {total_mib} MiB available ({percent}%, threshold {limit}%){growth}"
     ))
     .with_onset_age(view.lookup_node(node, ProbeKind::MachineMetrics).request_age(view.now))
     .with_severe(percent * 2 <= limit)

@@ -11,11 +11,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "network-card-hangs",
-    description: "the kernel reported within the last 30 minutes that a network card hangs or was reset. The node drops off the network meanwhile",
-    title: "a network card of {node} hangs",
+    description: "the kernel reported a NIC hang or reset in the last 30 minutes. The node loses network \
+                  connectivity during each hang",
+    title: "a NIC on {node} is hanging",
     next_steps: &[
-        "See which card: `talosctl -n {address} dmesg`.",
-        "Turn off its offloads (TSO, GSO) and its power saving, or use another card.",
+        "Find the affected NIC in the kernel log: `talosctl -n {address} dmesg`.",
+        "Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.",
     ],
     kubeadm_steps: &[],
     component: Component::Network,

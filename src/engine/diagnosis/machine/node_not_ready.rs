@@ -14,16 +14,17 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "node-not-ready",
-    description: "Kubernetes reports a control-plane node as NotReady, or its kubelet has not renewed its lease for 45 s, although the API works. If the API server on this node crashes, nothing may restart it",
+    description: "a control plane node is NotReady or its kubelet has not renewed its lease for 45s, although the \
+                  Kubernetes API is up. If the API server on this node crashes, it may not be restarted",
     title: "{node} is NotReady",
     next_steps: &[
-        "See the reason under Conditions: `kubectl describe node {node}`.",
-        "See the kubelet's log: `talosctl -n {address} logs kubelet`.",
+        "Check the node conditions: `kubectl describe node {node}`.",
+        "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
     ],
     kubeadm_steps: &[
-        "On {node}, see whether both services run: `systemctl is-active kubelet containerd`.",
-        "See why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
-        "If both run, see the reason under Conditions: `kubectl describe node {node}`.",
+        "On {node}, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.",
+        "Check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
+        "If both are running, check the node conditions: `kubectl describe node {node}`.",
     ],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
@@ -52,9 +53,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         }
         // `kubelet-down` is more specific.
         Some(false) if kubelet.is_some_and(|kubelet| !kubelet.is_running()) => RuleVerdict::Clear,
-        Some(false) if was_open || can_report(view, node) => {
-            RuleVerdict::raised("its kubelet does not report it as Ready, although the API works".to_owned())
-        }
+        Some(false) if was_open || can_report(view, node) => RuleVerdict::raised(
+            "the kubelet is not reporting the node as Ready, although the Kubernetes API is up".to_owned(),
+        ),
         _ => RuleVerdict::Clear,
     }
 }

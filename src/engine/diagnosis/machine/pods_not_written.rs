@@ -13,11 +13,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "static-pods-not-written",
-    description: "a controller of Talos that writes the control plane's static pods fails, and the API server does not run",
-    title: "Talos on {node} cannot write the static pods",
+    description: "the Talos controller that writes the control plane static pod manifests is failing, and the API \
+                  server is not running",
+    title: "Talos on {node} cannot write the static pod manifests",
     next_steps: &[
-        "See the whole error: `talosctl -n {address} dmesg`. Upgrade and configure no other node until you know the cause.",
-        "If it began with an upgrade of Talos, go back: `talosctl -n {address} rollback`. Else undo the last change of the machine configuration.",
+        "Check the full error in the kernel log: `talosctl -n {address} dmesg`. Do not upgrade or reconfigure other \
+         nodes until you know the cause.",
+        "If the problem started with a Talos upgrade, roll back: `talosctl -n {address} rollback`. Otherwise, revert \
+         the last machine configuration change.",
     ],
     kubeadm_steps: &[],
     component: Component::Kubelet,

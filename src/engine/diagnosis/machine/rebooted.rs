@@ -14,10 +14,12 @@ use crate::time::{HumanDuration, MonotonicTime};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-rebooted",
-    description: "the machine rebooted within the last 30 minutes, and defib saw no reboot, upgrade or shutdown before that. It has crashed, lost power, or was reset",
+    description: "the node rebooted in the last 30 minutes, and defib saw no preceding reboot request, upgrade or \
+                  shutdown. The node crashed, lost power or was reset",
     title: "{node} rebooted unexpectedly",
     next_steps: &[
-        "If nobody reset it, check its power supply, and its console or its host's log for a kernel panic or a watchdog.",
+        "Unless the node was reset manually, check its power supply, and look for a kernel panic or watchdog reset \
+         on its console or in the host's logs.",
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
@@ -58,5 +60,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if rebooted_by_defib || view.store.intentional_shutdowns.get(node).is_some_and(explains_boot) {
         return RuleVerdict::Clear;
     }
-    RuleVerdict::raised(format!("it booted {} ago", HumanDuration(boot_age.max(Duration::from_secs(1)))))
+    RuleVerdict::raised(format!("the node booted {} ago", HumanDuration(boot_age.max(Duration::from_secs(1)))))
 }

@@ -16,11 +16,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "runtime-unhealthy",
-    description: "Talos reports that containerd (its service `cri` or `containerd`) does not run or fails its health check. No pod can start or stop on this node",
-    title: "the container runtime of {node} does not work",
+    description: "Talos reports that containerd (the `cri` or `containerd` service) is not running or is failing its \
+                  health check. Pods cannot start or stop on this node",
+    title: "the container runtime on {node} is unhealthy",
     next_steps: &[
-        "See the log of the service that is named: `talosctl -n {address} logs cri`, or `logs containerd`.",
-        "If it does not recover, reboot the node: `talosctl -n {address} reboot`.",
+        "Check the logs of the failing service: `talosctl -n {address} logs cri` or `logs containerd`.",
+        "If the runtime does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
     kubeadm_steps: &[],
     component: Component::Runtime,
@@ -44,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     if services.runtimes().next().is_none() {
-        return RuleVerdict::Unknown(reason!("Talos lists no container runtime").into());
+        return RuleVerdict::Unknown(reason!("Talos does not list a container runtime service").into());
     }
     match find_unhealthy_runtime(services) {
         None => RuleVerdict::Clear,
@@ -53,7 +54,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         }
         Some(service) if view.one_shot => RuleVerdict::Unknown(
             reason!(
-                "{service} missed its last health check; one look cannot tell whether that lasts",
+                "{service} failed its last health check; a single check cannot tell whether the failure is persistent",
                 service = &service.id
             )
             .into(),

@@ -13,11 +13,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-starting",
-    description: "Talos has reported another stage than `running` for 5 minutes, and etcd or the kubelet waits or is stopped. Or the machine has refused every port for 5 minutes after such a stage",
-    title: "{node} has been starting or rebooting for a long time",
+    description: "Talos has been in a stage other than `running` for 5 minutes while etcd or the kubelet is waiting \
+                  or stopped, or the node has refused connections on all ports for 5 minutes after such a stage",
+    title: "{node} is taking too long to boot or reboot",
     next_steps: &[
-        "See what it waits for: `talosctl -n {address} service kubelet`, and `talosctl -n {address} dmesg`.",
-        "If it waits for the time, check its time server: `talosctl -n {address} time`.",
+        "Check what Talos is waiting for: `talosctl -n {address} service kubelet` and `talosctl -n {address} dmesg`.",
+        "If Talos is waiting for time sync, check the NTP server: `talosctl -n {address} time`.",
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
@@ -54,10 +55,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         return RuleVerdict::Clear;
     };
     if view.one_shot && (*stage != BootStage::Booting || view.uptime(node) < Some(RULE.timing.open_after)) {
-        return RuleVerdict::Unknown(reason!("its stage is {stage}; one look cannot tell for how long", stage).into());
+        return RuleVerdict::Unknown(
+            reason!("Talos is in the {stage} stage; a single check cannot tell for how long", stage).into(),
+        );
     }
     let detail = if service.last_event.is_empty() { &service.state_name } else { &service.last_event };
-    RuleVerdict::raised(format!("its stage is {stage}; {}: {detail}", service.id))
+    RuleVerdict::raised(format!("Talos is in the {stage} stage; {} is not running ({detail})", service.id))
 }
 
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
@@ -66,5 +69,7 @@ fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict>
     if *stage == BootStage::Running || !refuses_all_ports(view, node) {
         return None;
     }
-    Some(RuleVerdict::raised(format!("its stage was {stage}; now it refuses every port. Look at its console")))
+    Some(RuleVerdict::raised(format!(
+        "Talos was last in the {stage} stage, and the node now refuses connections on all ports. Check its console"
+    )))
 }

@@ -12,12 +12,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talos-certificate-expiring",
-    description: "Talos has not renewed the certificate of its API on this node, although less than a quarter of its lifetime is left. Talos renews it by itself, usually every 12 hours",
-    title: "Talos on {node} does not renew the certificate of its API",
+    description: "the Talos API certificate on this node has less than a quarter of its lifetime left. Talos \
+                  normally renews it automatically every 12 hours",
+    title: "the Talos API certificate on {node} is not being renewed",
     next_steps: &[
-        "See why Talos does not renew it: `talosctl -n {address} logs controller-runtime`.",
-        "See whether the clock of {node} is right: `talosctl -n {address} time`.",
-        "When it has expired, nobody can reach Talos on {node}. etcd and the API server go on.",
+        "Check the Talos controller logs for renewal errors: `talosctl -n {address} logs controller-runtime`.",
+        "Check the clock on {node}: `talosctl -n {address} time`.",
+        "Once the certificate expires, the Talos API on {node} is inaccessible. etcd and the API server keep running.",
     ],
     kubeadm_steps: &[],
     component: Component::Talos,

@@ -9,11 +9,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talos-hung",
-    description: "the Talos API (port 50000) does not answer, but etcd or the API server on the same node does. The cluster works, but defib cannot repair this node",
-    title: "Talos on {node} does not answer defib",
+    description: "the Talos API (port 50000) is not responding, although etcd or the API server on the same node is. \
+                  The cluster is not affected, but defib cannot repair this node",
+    title: "the Talos API on {node} is not responding",
     next_steps: &[
-        "Ask Talos through another node: `talosctl -e {other} -n {address} version`. If that works, the port of Talos is blocked only between defib and {node}.",
-        "If it fails, too, look at the node's console. To repair the node, reboot it there or at its hypervisor.",
+        "Connect through another node: `talosctl -e {other} -n {address} version`. If that works, the Talos API port \
+         is blocked only between defib and {node}.",
+        "If that also fails, check the node's console, and reboot the node from the console or hypervisor.",
     ],
     kubeadm_steps: &[],
     component: Component::Talos,

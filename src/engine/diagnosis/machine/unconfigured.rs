@@ -12,12 +12,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-unconfigured",
-    description: "Talos on this node shows a certificate of an unknown CA, and the ports of etcd and the API server are closed. Talos is in maintenance mode, or another machine has this address",
-    title: "{node} runs Talos without its configuration (maintenance mode)",
+    description: "Talos on this node presents a certificate from an unknown CA, and the etcd and API server ports \
+                  are closed. Either Talos is in maintenance mode or another machine has taken this address",
+    title: "{node} is in Talos maintenance mode (no machine configuration)",
     next_steps: &[
-        "Confirm it: `talosctl -n {address} get disks --insecure` answers only in maintenance mode.",
-        "If the system disk is in that list, reboot the machine once: Talos may have found the disk too late.",
-        "If it comes up like this again, apply its configuration: `talosctl -n {address} apply-config --insecure -f controlplane.yaml`.",
+        "Confirm with a command that only works in maintenance mode: `talosctl -n {address} get disks --insecure`.",
+        "If the system disk is listed, reboot the node once. Talos may have detected the disk too late.",
+        "If the node boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
+         apply-config --insecure -f controlplane.yaml`.",
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
@@ -43,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let talos = view.lookup_node(node, ProbeKind::NodeServices);
     match (talos.failure(), talos.unknown_reason(ProbeKind::NodeServices)) {
         (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => {
-            RuleVerdict::raised(format!("{detail}; neither etcd nor the API server runs"))
+            RuleVerdict::raised(format!("{detail}; etcd and the API server are not running"))
         }
         (_, Some(reason)) => RuleVerdict::Unknown(reason),
         _ => RuleVerdict::Clear,

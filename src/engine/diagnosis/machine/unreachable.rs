@@ -9,11 +9,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-unreachable",
-    description: "the ports of Talos (50000), etcd (2379) and the API server (6443) time out. The machine is off or frozen, or a firewall drops the traffic",
-    title: "{node} does not answer on any port",
+    description: "connections to Talos (port 50000), etcd (2379) and the API server (6443) time out. The node is \
+                  powered off or frozen, or a firewall is dropping the traffic",
+    title: "{node} is unreachable",
     next_steps: &[
-        "Check the power and console of {node}, on {own-host} with `qm status {vm}`. If it is frozen, power-cycle it.",
-        "If it runs, check the network and the firewall between defib and {address}: `ping {address}`.",
+        "Check the power state and console of {node} (for a VM, run `qm status {vm}` on {own-host}). If the node is \
+         frozen, power-cycle it.",
+        "If the node is running, check the network and firewall between defib and {address}: `ping {address}`.",
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
@@ -50,14 +52,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         None if !failures.is_empty() => {
             let stage_note = match view.last_stage(node) {
                 Some(BootStage::Running) | None => String::new(),
-                Some(stage) => format!("; Talos last reported the stage {stage}"),
+                Some(stage) => format!("; Talos was last in the {stage} stage"),
             };
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
             RuleVerdict::raised(failures.join(", ") + &stage_note).with_self_explained(is_planned)
         }
-        None => RuleVerdict::Unknown(reason!("defib has no credential to ask it").into()),
+        None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),
     }
 }

@@ -13,11 +13,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "watchdog-off",
-    description: "Talos uses no hardware watchdog on this machine. If it freezes, it stays frozen until somebody resets it",
-    title: "no watchdog resets {node} if it freezes",
+    description: "Talos is not using a hardware watchdog on this node. If the node freezes, it stays frozen until it \
+                  is reset",
+    title: "{node} has no watchdog to reset it after a freeze",
     next_steps: &[
-        "See whether it has a watchdog: `talosctl -n {address} ls /sys/class/watchdog`. On {own-host}, add one with `qm set {vm} --watchdog model=i6300esb,action=reset`, then stop and start the VM.",
-        "Turn it on: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, device: /dev/watchdog0, timeout: 1m}'`.",
+        "Check for a watchdog device: `talosctl -n {address} ls /sys/class/watchdog`. If there is none, add one on \
+         {own-host}: `qm set {vm} --watchdog model=i6300esb,action=reset`. Then stop and start the VM.",
+        "Enable the watchdog: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, \
+         device: /dev/watchdog0, timeout: 1m}'`.",
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
@@ -42,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Some(false) => RuleVerdict::raised("no watchdog is active".to_owned()),
         None => RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::MachineMetrics,
-            reason!("Talos did not report its watchdog"),
+            reason!("Talos did not report the watchdog status"),
         )),
     }
 }

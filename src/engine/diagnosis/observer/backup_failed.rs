@@ -8,9 +8,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "backup-failed",
-    description: "the last scheduled etcd snapshot could not be taken or saved. Checked only where `snapshots` is configured",
-    title: "the last snapshot of etcd failed",
-    next_steps: &["Take one now: `defib snapshot`. It shows what is wrong."],
+    description: "the last scheduled etcd snapshot could not be taken or saved. Checked only if `snapshots` is \
+                  configured",
+    title: "the last etcd snapshot failed",
+    next_steps: &["Take a snapshot manually to see the error: `defib snapshot`."],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,

@@ -13,9 +13,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "backup-stale",
-    description: "the newest etcd snapshot on defib's host is older than two intervals of its schedule, or there is none. Checked only where `snapshots` is configured",
-    title: "the newest snapshot of etcd is too old",
-    next_steps: &["Take one now: `defib snapshot`.", "Then see why the schedule failed: `defib history`."],
+    description: "the latest etcd snapshot on defib's host is more than two snapshot intervals old, or no snapshot \
+                  exists. Checked only if `snapshots` is configured",
+    title: "there is no recent etcd snapshot",
+    next_steps: &[
+        "Take a snapshot now: `defib snapshot`.",
+        "Then check why the scheduled snapshots failed: `defib history`.",
+    ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
@@ -37,7 +41,7 @@ pub(crate) static MAX_AGE_INTERVALS: Threshold = Threshold {
     min: 1.0,
     max: 1_000.0,
     constraint: None,
-    source: "one snapshot may be put off by an outage",
+    source: "an outage may postpone one snapshot",
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
@@ -46,7 +50,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let Some(newest) = snapshots.newest else {
-        return RuleVerdict::raised("there is no snapshot of etcd".to_owned());
+        return RuleVerdict::raised("no snapshots found".to_owned());
     };
     let age = view.wall.since(newest.taken_at);
     let limit =
@@ -54,5 +58,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if age <= limit {
         return RuleVerdict::Clear;
     }
-    RuleVerdict::raised(format!("the newest snapshot is {} old (limit {})", HumanDuration(age), HumanDuration(limit)))
+    RuleVerdict::raised(format!(
+        "the latest snapshot is {} old (threshold {})",
+        HumanDuration(age),
+        HumanDuration(limit)
+    ))
 }

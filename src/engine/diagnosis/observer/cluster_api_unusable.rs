@@ -10,11 +10,14 @@ const PROBE_KIND: ProbeKind = ProbeKind::ClusterApi;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "cluster-api-unusable",
-    description: "the management cluster does not answer, refuses defib, or has no Machine for a node. Its last answer counts for an hour. After that, defib may repair a node that Cluster API has paused or will replace",
-    title: "defib cannot see what Cluster API does",
+    description: "the management cluster is unreachable, rejects defib's requests or has no Machine for a node. \
+                  defib uses the last response for up to an hour. After that, defib may repair a node that Cluster \
+                  API has paused or is about to replace",
+    title: "defib cannot read the Cluster API state",
     next_steps: &[
-        "If the management cluster works, check `cluster-api` in defib.yaml, and the role of its user (docs/cluster-api.md).",
-        "If a node has no Machine, give the node the name or the address of its Machine in defib.yaml.",
+        "If the management cluster is healthy, check `cluster-api` in defib.yaml and the RBAC role of its user \
+         (docs/cluster-api.md).",
+        "If a node has no matching Machine, set the node's name or address in defib.yaml to that of its Machine.",
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
@@ -47,5 +50,5 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         return RuleVerdict::Clear;
     }
     let nodes = Vec::from_iter(unlisted.into_iter().map(String::as_str)).join(", ");
-    RuleVerdict::raised(format!("no control-plane Machine has the name or the address of {nodes}"))
+    RuleVerdict::raised(format!("no control plane Machine matches {nodes} by name or address"))
 }

@@ -17,14 +17,18 @@ use crate::time::{HumanDuration, UnixMs};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "credential-expiring",
-    description: "a client certificate of defib, or the CA of the servers that it connects to, expires within 7 days or a quarter of its lifetime, has expired, or cannot be read",
-    title: "a certificate that defib uses expires soon or cannot be read",
+    description: "one of defib's client certificates or trusted CAs expires within 7 days or a quarter of its \
+                  lifetime, has expired, or is unreadable",
+    title: "a certificate used by defib is expiring, expired or unreadable",
     next_steps: &[
-        "For Talos: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. If defib may act: `--roles=os:operator`.",
-        "For Kubernetes and etcd: `defib credentials issue --from controlplane.yaml --out pki --force`.",
-        "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`. If a CA expires, replace the CA first.",
+        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
+         If repairs are allowed, use `--roles=os:operator`.",
+        "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
+         --force`.",
+        "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
+         defib`. If a CA is expiring, rotate the CA first.",
     ],
-    kubeadm_steps: &[ISSUE_CREDENTIALS, INSTALL_CREDENTIALS, "If a CA expires, replace the CA first."],
+    kubeadm_steps: &[ISSUE_CREDENTIALS, INSTALL_CREDENTIALS, "If a CA is expiring, rotate the CA first."],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,
@@ -56,7 +60,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let client_problems: Vec<String> =
         credentials.iter().filter_map(|credential| describe_client_problem(view, credential)).collect();
     if !client_problems.is_empty() {
-        problems.push(format!("defib's certificate for {}", client_problems.join("; for ")));
+        problems.push(format!("defib's certificate for {}", client_problems.join("; its certificate for ")));
     }
     problems.extend(credentials.iter().filter_map(|credential| describe_ca_expiry(view, credential)));
     if !problems.is_empty() {
@@ -78,7 +82,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 fn describe_client_problem(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
     let system = &credential.purpose;
     if let Some(problem) = &credential.problem {
-        return Some(format!("{system}: {problem}"));
+        return Some(format!("{system} is unusable ({problem})"));
     }
     let warn_before = renewal_margin(view.threshold_duration(&WARN_BEFORE), credential.lifetime);
     let expiry_text = describe_expiry(credential.not_after?, view.wall, warn_before)?;
@@ -88,7 +92,7 @@ fn describe_client_problem(view: &ClusterView<'_>, credential: &CredentialInfo) 
 /// Describes a server CA that expires soon.
 fn describe_ca_expiry(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
     let expiry_text = describe_expiry(credential.ca_not_after?, view.wall, view.threshold_duration(&WARN_BEFORE))?;
-    Some(format!("the CA of the servers for {} {expiry_text}", credential.purpose))
+    Some(format!("the {} server CA {expiry_text}", credential.purpose))
 }
 
 /// Describes when a certificate expires, or returns `None` if that is later than `warn_before`.
@@ -100,8 +104,8 @@ pub(crate) fn describe_expiry(not_after: UnixMs, now: UnixMs, warn_before: Durat
         ..=0 if days > 1 => Some(format!("expired {days} days ago")),
         ..=0 => Some(format!("expired {span} ago")),
         _ if Duration::from_millis(left_ms.unsigned_abs()) >= warn_before => None,
-        _ if days > 1 => Some(format!("expires in {days} days (limit {})", format_days(warn_before))),
-        _ => Some(format!("expires in {span} (limit {})", format_days(warn_before))),
+        _ if days > 1 => Some(format!("expires in {days} days (threshold {})", format_days(warn_before))),
+        _ => Some(format!("expires in {span} (threshold {})", format_days(warn_before))),
     }
 }
 

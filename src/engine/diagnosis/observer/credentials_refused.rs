@@ -10,14 +10,17 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "credentials-refused",
-    description: "API servers, etcd or Talos refuse defib's client certificate, so defib cannot see how they are",
-    title: "servers refuse defib's client certificate",
+    description: "the API servers, etcd or Talos reject defib's client certificate, so defib cannot check their health",
+    title: "defib's client certificate is being rejected",
     next_steps: &[
-        "For Talos: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. If defib may act, or on Talos 1.9.0 to 1.9.5 and 1.10.0: `--roles=os:operator`.",
-        "For Kubernetes and etcd: `defib credentials issue --from controlplane.yaml --out pki --force`.",
-        "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`.",
+        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
+         If repairs are allowed, or on Talos 1.9.0 to 1.9.5 and 1.10.0, use `--roles=os:operator`.",
+        "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
+         --force`.",
+        "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
+         defib`.",
     ],
-    kubeadm_steps: &["Check the clock of defib's host: `date`.", ISSUE_CREDENTIALS, INSTALL_CREDENTIALS],
+    kubeadm_steps: &["Check the clock on defib's host: `date`.", ISSUE_CREDENTIALS, INSTALL_CREDENTIALS],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Risk,
@@ -38,7 +41,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     } else if servers::any_responded(view) {
         RuleVerdict::Clear
     } else {
-        RuleVerdict::Unknown(reason!("no server answers").into())
+        RuleVerdict::Unknown(reason!("no server is responding").into())
     }
 }
 
@@ -57,5 +60,5 @@ fn describe_rejections(view: &ClusterView<'_>, server: &servers::NodeServer) -> 
     let port = server.port_suffix(view);
     let server = server.name;
     let nodes = nodes.join(", ");
-    Some(format!("{server}{port} on {nodes} refuses defib's certificate{file}: {}", messages.first()?))
+    Some(format!("{server}{port} on {nodes} rejects defib's certificate{file} ({})", messages.first()?))
 }

@@ -15,12 +15,17 @@ const PROBE_KIND: ProbeKind = ProbeKind::HypervisorHost;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "hypervisor-unusable",
-    description: "Proxmox VE refuses a token of defib's, defib does not trust Proxmox's certificate, no endpoint answers, or a node's VM is not found. So defib cannot see the hosts and the VMs under the nodes, or cannot repair them",
-    title: "defib cannot use the hypervisor",
+    description: "Proxmox VE rejects one of defib's API tokens, its certificate is not trusted, no endpoint \
+                  responds, or a node's VM is not found. As a result, defib cannot monitor or cannot repair the \
+                  nodes' VMs and hosts",
+    title: "defib cannot use the Proxmox API",
     next_steps: &[
-        "If Proxmox refuses a token, write its secret into its file again. If the secret is lost, or a privilege is missing, run the commands that `defib credentials proxmox` prints.",
-        "If defib does not trust the certificate, write its CA or its fingerprint under `hypervisors:` in defib.yaml. If no endpoint answers, open TCP port 8006 for defib's host.",
-        "If a VM is not found, write its number for the node in defib.yaml, such as `vm: 101`. `qm list` on its host shows it.",
+        "If Proxmox rejects a token, check the secret in the token file. If the secret is lost or a privilege is \
+         missing, run the commands printed by `defib credentials proxmox`.",
+        "If the certificate is not trusted, add its CA or fingerprint under `hypervisors:` in defib.yaml. If no \
+         endpoint responds, allow TCP port 8006 from defib's host.",
+        "If a VM is not found, set the node's VM ID in defib.yaml, for example `vm: 101`. To find the ID, run `qm \
+         list` on the host.",
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
@@ -42,7 +47,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     }
     let hosts = || nodes().filter_map(|node| view.get::<HypervisorHost>(node).ok());
     let token_refusal = |host: &HypervisorHost| match &host.permissions {
-        VmPermissions::Denied(message) => Some(format!("Proxmox refuses the token that acts: {message}")),
+        VmPermissions::Denied(message) => Some(format!("Proxmox rejects the API token for repairs ({message})")),
         VmPermissions::Full | VmPermissions::PowerOnly | VmPermissions::NoToken => None,
     };
     if let Some(message) = hosts().find_map(token_refusal) {
@@ -60,10 +65,10 @@ fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     let ProbeLookup::Fresh(observation) = view.lookup_node(node, PROBE_KIND) else { return None };
     match &observation.outcome {
         ProbeOutcome::Unhealthy(ProbeFailure::Tls { detail, .. }) => {
-            Some(format!("defib does not trust Proxmox: {detail}"))
+            Some(format!("defib does not trust the Proxmox certificate ({detail})"))
         }
         ProbeOutcome::Unknown(UnknownCause::Unauthorized(message)) => {
-            Some(format!("Proxmox refuses the token that watches: {message}"))
+            Some(format!("Proxmox rejects the API token for monitoring ({message})"))
         }
         ProbeOutcome::Unknown(UnknownCause::LocalError(text)) => Some(text.clone()),
         ProbeOutcome::Healthy(_)

@@ -12,10 +12,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-isolated",
-    description: "neither the cluster nor the network check addresses (`canaries`) answer. defib's own network is probably down. The cluster may be fine",
-    title: "defib is cut off from the network",
+    description: "neither the cluster nor the network check addresses (`canaries`) respond. The network on defib's \
+                  host is probably down, and the cluster may be healthy",
+    title: "defib has lost network connectivity",
     next_steps: &[
-        "Check the network of defib's host: `ip route`, then `ping` its gateway. defib judges the cluster again as soon as anything answers.",
+        "Check the network on defib's host: `ip route`, then `ping` the gateway. Diagnosis resumes as soon as any \
+         target responds.",
     ],
     kubeadm_steps: &[],
     component: Component::ObserverNetwork,
@@ -42,18 +44,22 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if unanswered == 0 && view.fleet.network_checks_failed == 0 {
         let local_reason = recent_observations(view).find_map(|observation| match &observation.outcome {
             ProbeOutcome::Unknown(cause @ UnknownCause::LocalError(_)) => {
-                Some(reason!("no probe left this host: {why}", why = cause.to_string()))
+                Some(reason!("defib could not send any probes ({why})", why = cause.to_string()))
             }
             _ => None,
         });
-        return RuleVerdict::Unknown(local_reason.unwrap_or_else(|| reason!("nothing has been checked yet")).into());
+        return RuleVerdict::Unknown(local_reason.unwrap_or_else(|| reason!("no probes have run yet")).into());
     }
     if view.fleet.network_checks > view.fleet.network_checks_failed {
-        return RuleVerdict::Unknown(reason!("not all canaries have been checked yet").into());
+        return RuleVerdict::Unknown(reason!("some network check addresses have not been probed yet").into());
     }
     RuleVerdict::raised(match view.fleet.network_checks {
-        0 => format!("0 of {unanswered} probes are answered; no `canaries` are configured"),
-        canaries => format!("0 of {unanswered} probes and 0 of {canaries} canaries are answered"),
+        0 => format!(
+            "no response to any probe ({unanswered} sent); no network check addresses (`canaries`) are configured"
+        ),
+        canaries => format!(
+            "no response to any probe ({unanswered} sent) or from any network check address ({canaries} configured)"
+        ),
     })
 }
 

@@ -12,9 +12,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-overloaded",
-    description: "defib's own timers run at least 500 ms late (clears below 200 ms), so a part of each measured delay is defib's own",
-    title: "defib's host is too busy for defib to measure well",
-    next_steps: &["Give defib's host more CPU time, or move other work away: `top`."],
+    description: "defib's timers are firing at least 500ms late (resolves below 200ms), which inflates the latencies \
+                  that defib measures",
+    title: "defib's host is overloaded, so measurements are unreliable",
+    next_steps: &["Check the load on defib's host: `top`. Add CPU capacity or move other workloads off the host."],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
@@ -35,7 +36,7 @@ pub(crate) static RAISED_FROM: Threshold = Threshold {
     min: 0.05,
     max: 60.0,
     constraint: None,
-    source: "a third of the shortest deadline, 1.5 s",
+    source: "a third of the shortest timeout (1.5s)",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -46,7 +47,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 60.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "less than half of the limit that opens it",
+    source: "less than half the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -55,7 +56,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
         return RuleVerdict::Clear;
     }
     RuleVerdict::raised(format!(
-        "defib's timers run {} late (limit {})",
+        "defib's timers are firing {} late (threshold {})",
         HumanDuration(lag),
         HumanDuration(view.threshold_duration(&RAISED_FROM))
     ))

@@ -10,9 +10,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "playbook-not-allowed",
-    description: "`arm` or `arm-unproven` lists a playbook that defib will not run by itself: it is unproven and stands in `arm`, it steps back for one of yours, or it needs a token that may act on VMs",
-    title: "defib.yaml lists a playbook that defib will not run by itself",
-    next_steps: &["See what to write in defib.yaml: `defib config check`.", "Then load the file: `defib reload`."],
+    description: "`arm` or `arm-unproven` lists a playbook that defib will not run automatically, because the \
+                  playbook is unproven but listed under `arm`, is overridden by a custom playbook, or needs an API \
+                  token that can manage VMs",
+    title: "defib.yaml lists a playbook that will not run automatically",
+    next_steps: &[
+        "Check what to change in defib.yaml: `defib config check`.",
+        "Then reload the configuration: `defib reload`.",
+    ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,

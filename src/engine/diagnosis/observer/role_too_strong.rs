@@ -15,14 +15,15 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "role-too-strong",
-    description: "defib's certificate has the role os:admin in Talos or the group system:masters in Kubernetes. Whoever steals it controls the cluster, and defib needs neither for what it does by itself",
-    title: "a certificate of defib has more rights than defib needs",
+    description: "defib's certificate has the os:admin role in Talos or the system:masters group in Kubernetes. \
+                  Automatic repairs need neither, and a stolen certificate would give full control of the cluster",
+    title: "defib's certificate has more privileges than it needs",
     next_steps: &[
-        "Use a certificate with fewer rights.",
-        "For Talos: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
-        "For Kubernetes: `defib credentials issue --from controlplane.yaml --out pki --force`.",
+        "Switch to a certificate with fewer privileges.",
+        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
+        "Issue a new Kubernetes certificate: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
-    kubeadm_steps: &["Use a certificate with fewer rights.", ISSUE_CREDENTIALS],
+    kubeadm_steps: &["Switch to a certificate with fewer privileges.", ISSUE_CREDENTIALS],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
     class: Severity::Advice,
@@ -46,14 +47,14 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         let has_group = |(system, group): &&(&str, &str)| {
             credential.purpose == *system && credential.groups.iter().any(|granted| granted == group)
         };
-        ADMIN_GROUPS.iter().find(has_group).map(|(system, group)| format!("for {system} has {group}"))
+        ADMIN_GROUPS.iter().find(has_group).map(|(system, group)| format!("{system} certificate grants {group}"))
     };
     let found: Vec<_> = credentials.iter().filter_map(describe_admin_group).collect();
     if !found.is_empty() {
-        return RuleVerdict::raised(format!("defib's certificate {}", found.join("; the one ")));
+        return RuleVerdict::raised(format!("defib's {}", found.join("; its ")));
     }
     if let Some(unread) = credentials.iter().find(|credential| credential.not_after.is_none()) {
-        let reason = reason!("the certificate for {name} has not been read", name = &unread.purpose);
+        let reason = reason!("the {name} certificate has not been loaded", name = &unread.purpose);
         return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason));
     }
     RuleVerdict::Clear

@@ -13,11 +13,11 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "role-too-weak",
-    description: "playbooks are allowed (`arm`), but defib's Talos certificate has neither the role os:operator nor os:admin. Talos would refuse every repair",
-    title: "defib's Talos certificate has too few rights for its playbooks",
-    next_steps: &[
-        "Make a new one, and put it in place of the old one: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
-    ],
+    description: "playbooks are allowed (`arm`), but defib's Talos certificate has neither the os:operator nor the \
+                  os:admin role. Talos would reject every repair",
+    title: "defib's Talos certificate lacks the role needed for repairs",
+    next_steps: &["Issue a new certificate and replace the old one: `talosctl -n {any} config new new-config \
+         --roles=os:operator --crt-ttl 8760h`."],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
@@ -45,12 +45,14 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if talos.not_after.is_none() {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::Credentials,
-            reason!("the certificate for talos has not been read"),
+            reason!("the Talos certificate has not been loaded"),
         ));
     }
     if talos.node_access >= Some(NodeAccess::Operate) {
         return RuleVerdict::Clear;
     }
     let roles = if talos.groups.is_empty() { "no role".to_owned() } else { talos.groups.join(", ") };
-    RuleVerdict::raised(format!("it has {roles}; the allowed playbooks ({allowed}) need os:operator"))
+    RuleVerdict::raised(format!(
+        "the certificate has {roles}, but the allowed playbooks ({allowed}) require os:operator"
+    ))
 }

@@ -13,11 +13,13 @@ const PROBE_KIND: ProbeKind = ProbeKind::SafetyNets;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "safety-net-broken",
-    description: "the API fallback cannot listen, its kubeconfig cannot be written, a receiver has not accepted the last message or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or the machines' logs cannot be received",
-    title: "a safety net of defib does not work, and will be missing in an outage",
+    description: "the API fallback cannot listen or write its kubeconfig, a receiver did not accept the last \
+                  notification or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or defib \
+                  cannot receive node logs",
+    title: "part of defib's alerting and fallback is not working",
     next_steps: &[
-        "Check the files that defib.yaml names: `defib config check`.",
-        "See what each receiver answers: `defib notify test`.",
+        "Check the files referenced in defib.yaml: `defib config check`.",
+        "Send a test notification to each receiver: `defib notify test`.",
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,

@@ -12,9 +12,9 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talosconfig-uses-vip",
-    description: "the talosconfig names the virtual address (VIP) as an endpoint. When that address is lost, `talosctl` fails, too",
-    title: "the talosconfig uses the virtual address (VIP) as an endpoint",
-    next_steps: &["Use the nodes' own addresses: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
+    description: "the talosconfig uses the VIP as an endpoint. If the VIP goes down, `talosctl` also stops working",
+    title: "the talosconfig uses the VIP as an endpoint",
+    next_steps: &["Use the node addresses instead: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
     failure_mode: FailureMode::Standalone,
@@ -33,10 +33,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     if credentials.iter().any(|credential| credential.uses_vip) {
-        return RuleVerdict::raised("its endpoints include the VIP".to_owned());
+        return RuleVerdict::raised("the endpoint list includes the VIP".to_owned());
     }
     if credentials.iter().any(|credential| credential.purpose == "talos" && credential.not_after.is_none()) {
-        let reason = reason!("the talosconfig has not been read");
+        let reason = reason!("the talosconfig has not been loaded");
         return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason));
     }
     RuleVerdict::Clear

@@ -18,11 +18,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "trust-mismatch",
-    description: "the certificates of API servers, etcd or Talos do not come from the CA that defib was given, or name another server. defib cannot see how these servers are",
-    title: "defib does not trust the certificates of some servers",
+    description: "the API server, etcd or Talos certificates are not signed by the configured CA or do not match the \
+                  server name. defib cannot check the health of these servers",
+    title: "some server certificates fail TLS verification",
     next_steps: &[
-        "Check the clock of defib's host: `date`.",
-        "If the cluster has a new CA, give defib its file. If only one node differs, check which machine has its address.",
+        "Check the clock on defib's host: `date`.",
+        "If the cluster CA was rotated, give defib the new CA file. If only one node is affected, check whether \
+         another machine has taken its address.",
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
@@ -39,7 +41,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if let Some(servers) = servers::detect_wrong_clock(view) {
         return RuleVerdict::raised(format!(
-            "the certificates of {servers} come from unrelated CAs, and none is valid now: the clock of defib's host is probably wrong"
+            "the certificates of {servers} are from unrelated CAs and all outside their validity period, so the \
+             clock on defib's host is probably wrong"
         ));
     }
     let mismatches: Vec<_> =
@@ -49,7 +52,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     } else if servers::any_responded(view) {
         RuleVerdict::Clear
     } else {
-        RuleVerdict::Unknown(reason!("no server answers").into())
+        RuleVerdict::Unknown(reason!("no server is responding").into())
     }
 }
 
@@ -66,15 +69,22 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &NodeServer) -> Vec<Strin
     let describe = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
         let hint = match (fault, nodes.as_slice(), file) {
             (TlsFault::UnknownAuthority(_) | TlsFault::WrongName, [only_node], _) if others_trusted => {
-                format!(". The other nodes are trusted: another machine may answer at the address of {only_node}")
+                format!(
+                    ". The other nodes pass verification, so another machine may have taken the address of {only_node}"
+                )
             }
             (TlsFault::UnknownAuthority(_), _, Some(file)) => {
-                format!(". The CA has probably changed: put the new one into {file}")
+                format!(". The CA has probably changed; add the new CA to {file}")
             }
             (TlsFault::UnknownAuthority(_), _, None) => ". The CA has probably changed".to_owned(),
             _ => String::new(),
         };
-        format!("{}{} on {}: {detail}{hint}", server.name, server.port_suffix(view), nodes.join(", "))
+        format!(
+            "{}{} on {} failed verification ({detail}){hint}",
+            server.name,
+            server.port_suffix(view),
+            nodes.join(", ")
+        )
     };
     by_fault.into_iter().map(describe).collect()
 }

@@ -13,15 +13,16 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "nodes-flapping",
-    description: "a worker changed between Ready and NotReady at least 4 times within an hour, last within 10 minutes. Each time its pods leave their Services",
-    title: "workers change between Ready and NotReady",
+    description: "a worker switched between Ready and NotReady at least 4 times in the last hour, most recently in \
+                  the last 10 minutes. Each time it goes NotReady, its pods are removed from Service endpoints",
+    title: "workers are flapping between Ready and NotReady",
     next_steps: &[
-        "See whether the kernel of {worker} kills processes: `talosctl -n {worker-address} dmesg`.",
-        "See what its kubelet complains about: `talosctl -n {worker-address} logs kubelet`.",
+        "Check {worker} for OOM kills: `talosctl -n {worker-address} dmesg`.",
+        "Check the kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
     ],
     kubeadm_steps: &[
-        "On {worker}, see whether its kernel kills processes: `journalctl -k -n 100 --no-pager`.",
-        "See what its kubelet complains about: `journalctl -u kubelet -n 100 --no-pager`.",
+        "On {worker}, check for OOM kills: `journalctl -k -n 100 --no-pager`.",
+        "Check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
     component: Component::Leases,
     failure_mode: FailureMode::SymptomOnly,
@@ -42,7 +43,7 @@ pub(crate) static CHANGE_LIMIT: Threshold = Threshold {
     min: 2.0,
     max: 256.0,
     constraint: None,
-    source: "two changes are a reboot, four are a loop",
+    source: "a single reboot causes two transitions, so four indicate flapping",
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
@@ -56,7 +57,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         }
         affected.sort_by_key(|worker| std::cmp::Reverse(worker.transitions));
         RuleVerdict::raised(format!(
-            "within an hour {}{}",
+            "in the last hour, {}{}",
             format_worker_list(&affected, affected.len() as u64, describe_worker),
             describe_common_traits(workers, &affected)
         ))
@@ -65,9 +66,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 
 fn describe_worker(worker: &WorkerNode) -> String {
     let version = match worker.machine.as_ref().and_then(|machine| machine.status_versions) {
-        Some((first, current)) if first < current => format!(" (status version {first} → {current})"),
-        Some((_, now)) => format!(" (status version {now})"),
+        Some((first, current)) if first < current => format!(" (node status version {first} → {current})"),
+        Some((_, now)) => format!(" (node status version {now})"),
         None => String::new(),
     };
-    format!("{} {} times{version}", worker.name, worker.transitions)
+    format!("{} changed state {} times{version}", worker.name, worker.transitions)
 }

@@ -12,15 +12,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "nodes-lost",
-    description: "half of the workers, or at least two and a fifth of them, are NotReady or no longer renew their lease, while an API server is ready. Cordoned workers do not count",
-    title: "workers no longer report to the API servers",
+    description: "half of the workers, or at least two workers and 20% of the total, are NotReady or have stopped \
+                  renewing their leases while an API server is ready. Cordoned workers are ignored",
+    title: "workers have stopped reporting to the API server",
     next_steps: &[
-        "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
-        "If {worker} answers, see why: `talosctl -n {worker-address} logs kubelet`.",
+        "List the nodes: `kubectl get nodes -o wide`. Check whether the affected workers share a host, a switch or a \
+         network path to the API server.",
+        "If {worker} is reachable, check its kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
     ],
     kubeadm_steps: &[
-        "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
-        "On {worker}, see why: `journalctl -u kubelet -n 100 --no-pager`.",
+        "List the nodes: `kubectl get nodes -o wide`. Check whether the affected workers share a host, a switch or a \
+         network path to the API server.",
+        "On {worker}, check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
     component: Component::Leases,
     failure_mode: FailureMode::SymptomOnly,
@@ -55,7 +58,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
             return RuleVerdict::Clear;
         };
         let names = format_worker_list(&affected, lost, |worker| worker.name.clone());
-        RuleVerdict::raised(format!("{lost} of {total} workers: {names}{}", describe_common_traits(workers, &affected)))
-            .with_onset_age(since)
+        RuleVerdict::raised(format!(
+            "{lost}/{total} workers affected ({names}){}",
+            describe_common_traits(workers, &affected)
+        ))
+        .with_onset_age(since)
     })
 }

@@ -15,11 +15,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "workers-memory-short",
-    description: "a worker is lost or was within 10 minutes, and its machine ran out of memory in that time or has less than 10 % of it available",
-    title: "workers have too little memory",
+    description: "a worker was NotReady or not reporting in the last 10 minutes, and it ran out of memory in that \
+                  time or has less than 10% of its memory available",
+    title: "workers are low on memory",
     next_steps: &[
-        "Give {worker} more memory{memory-figures}. On {own-host}: `qm set {worker-vm} --memory {mib}`, then `qm reboot {worker-vm}`.",
-        "See which process uses most of it: `talosctl -n {worker-address} processes --sort rss`.",
+        "Give {worker} more memory{memory-figures}. On {own-host}, resize and reboot the VM: `qm set {worker-vm} \
+         --memory {mib}`, then `qm reboot {worker-vm}`.",
+        "Check which processes use the most memory: `talosctl -n {worker-address} processes --sort rss`.",
     ],
     kubeadm_steps: &[],
     component: Component::Leases,
@@ -72,7 +74,7 @@ fn describe_worker(worker: &WorkerNode) -> String {
     let total = machine.memory_total_bytes / MIB;
     match last_oom_kill(machine) {
         Some(kill) => format!(
-            "{name} ran out of its {total} MiB {} ago and killed {}",
+            "{name} ran out of memory ({total} MiB total) {} ago and {} was OOM-killed",
             HumanDuration(kill.age),
             memory::display_name(&kill.process)
         ),

@@ -12,9 +12,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "workers-starved",
-    description: "a worker is lost or was within 10 minutes, and its VM waits for a processor half of the time or more",
-    title: "the hypervisor gives workers too little CPU time",
-    next_steps: &["Move guests to another host, or limit the busiest. On {own-host}, see them: `qm list`."],
+    description: "a worker was NotReady or not reporting in the last 10 minutes, and CPU pressure on its VM is at \
+                  least 50%",
+    title: "workers are starved of CPU by their hypervisor",
+    next_steps: &["On {own-host}, list the VMs: `qm list`. Migrate some to another host or throttle the busiest."],
     kubeadm_steps: &[],
     component: Component::Leases,
     failure_mode: FailureMode::Standalone,
@@ -42,10 +43,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         let describe = |worker: &WorkerNode| {
             let host = worker.vm.as_ref().map_or("", |vm| &vm.host);
             let percent = cpu_pressure(worker).unwrap_or_default();
-            format!("{} on {host} waits {percent:.0} % of the time", worker.name)
+            format!("{} on {host} has {percent:.0}% CPU pressure", worker.name)
         };
         RuleVerdict::raised(format!(
-            "{} (limit {limit:.0} %)",
+            "{} (threshold {limit:.0}%)",
             format_worker_list(&affected, affected.len() as u64, describe)
         ))
     })

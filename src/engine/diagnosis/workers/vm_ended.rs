@@ -12,11 +12,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "workers-vm-ended",
-    description: "a worker is lost, and its VM has crashed or is off although no task of the hypervisor stopped it. A host that is short of memory kills VMs in this way",
-    title: "the virtual machines of workers were killed or crashed",
+    description: "a worker is NotReady or not reporting, and its VM crashed or stopped without a Proxmox stop task. \
+                  This happens when a host runs out of memory and OOM-kills VMs",
+    title: "worker VMs stopped unexpectedly",
     next_steps: &[
-        "On {own-host}, see whether it ran out of memory: `journalctl -k --grep 'Killed process' --no-pager`.",
-        "If it did, make room first. Then start the VM on {own-host}: `qm start {worker-vm}`.",
+        "On {own-host}, check for OOM kills: `journalctl -k --grep 'Killed process' --no-pager`.",
+        "If the host ran out of memory, free some memory first. Then start the VM on {own-host}: `qm start \
+         {worker-vm}`.",
     ],
     kubeadm_steps: &[],
     component: Component::Leases,
@@ -46,7 +48,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
             format!("{}{}", worker.name, vm.unwrap_or_default())
         };
         RuleVerdict::raised(format!(
-            "{}, and nobody stopped it",
+            "{}; no stop was requested in Proxmox",
             format_worker_list(&affected, affected.len() as u64, describe)
         ))
     })
