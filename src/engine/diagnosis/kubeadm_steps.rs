@@ -3,26 +3,36 @@
 //! defib repairs nothing on such machines. Steps that take more than three lines are in `docs/kubeadm.md`.
 
 /// `etcdctl` runs in etcd's own container, with the files where kubeadm keeps them.
-pub(super) const ETCDCTL: &str = "On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
+pub(super) const ETCDCTL: &str = "On a control plane node, as root, define an etcdctl shell function: `etcdctl() { \
+    crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert \
+    /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
 pub(super) const ETCD_LOG: &str =
-    "See its log on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
-pub(super) const APISERVER_LOG: &str =
-    "See its log on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.";
-pub(super) const KUBELET_LOG: &str = "If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.";
-pub(super) const END_BACK_OFF: &str = "When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.";
+    "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
+pub(super) const APISERVER_LOG: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
+    $(crictl ps -l -q --name '^kube-apiserver$')`.";
+pub(super) const KUBELET_LOG: &str = "If the logs show no cause, check that the kubelet and containerd are running: \
+    `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u \
+    containerd -n 100 --no-pager`.";
+pub(super) const END_BACK_OFF: &str = "After you fix the cause, the pod may stay in CrashLoopBackOff for several \
+    minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.";
 pub(super) const RENEW_ALL_CERTS: &str =
-    "If the CAs at the end of that list are valid, run `kubeadm certs renew all` on every control-plane node.";
-pub(super) const RENEW_NODE_CERTS: &str =
-    "Renew it on {node}, as root: `kubeadm certs renew all`. If the CA has expired, too, replace the CA first.";
-pub(super) const RESTART_CONTROL_PLANE: &str = "Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
+    "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
+pub(super) const RENEW_NODE_CERTS: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. If \
+    the CA has also expired, replace the CA first.";
+pub(super) const RESTART_CONTROL_PLANE: &str = "Then restart the control plane static pods where you renewed \
+    certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
+    '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
 /// Applies with or without Talos.
 pub(super) const USE_NODE_ADDRESS: &str =
-    "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.";
+    "As a workaround, connect directly to a control plane node: `kubectl -s https://{ready}:{port} get nodes`.";
 pub(super) const FIND_VIP_HOLDER: &str =
-    "See which node holds the address. On each: `ip address | grep -F ' {vip-address}/'`.";
-pub(super) const ISSUE_CREDENTIALS: &str = "On a control-plane node, as root, in `/etc/kubernetes/pki`: `defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out ~/pki --force`.";
-pub(super) const INSTALL_CREDENTIALS: &str = "Put the new files in place of the old ones on defib's host. If defib runs as a service: `sudo systemctl restart defib`.";
-pub(super) const REPLACE_MEMBER: &str = "Then replace the member: docs/kubeadm.md says how.";
+    "Check each control plane node to find which one holds the VIP: `ip address | grep -F ' {vip-address}/'`.";
+pub(super) const ISSUE_CREDENTIALS: &str = "On a control plane node, as root, issue new credentials from \
+    `/etc/kubernetes/pki`: `defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out \
+    ~/pki --force`.";
+pub(super) const INSTALL_CREDENTIALS: &str = "Replace the old credential files on defib's host with the new files. \
+    If defib runs as a service, restart it: `sudo systemctl restart defib`.";
+pub(super) const REPLACE_MEMBER: &str = "Then replace the etcd member as described in docs/kubeadm.md.";
 
 #[cfg(test)]
 mod tests {

@@ -66,41 +66,41 @@ components! {
     ObserverNetwork "defib's network", Observer, AnyNode;
     ObserverHost "defib's host and files", Observer, AnyNode;
     Host "the host", Host, AnyNode;
-    HostCluster "the hosts' cluster", Host, AnyNode;
-    HostLoad "the host's load", Host, AnyNode;
-    HostTask "the host's tasks", Host, AnyNode;
-    Balloon "the VM's balloon", Host, AnyNode, Direct [HostLoad];
+    HostCluster "the Proxmox cluster", Host, AnyNode;
+    HostLoad "the host load", Host, AnyNode;
+    HostTask "the host tasks", Host, AnyNode;
+    Balloon "VM memory ballooning", Host, AnyNode, Direct [HostLoad];
     Vm "the VM", Host, AnyNode, Direct [Host, HostLoad, HostTask], Liveness [HostCluster];
-    VmNetwork "the VM's network", Host, AnyNode;
+    VmNetwork "the VM network", Host, AnyNode;
     Cpu "CPU time", Machine, AnyNode;
     Memory "memory", Machine, AnyNode, Direct [Balloon];
     Disk "the disks", Machine, AnyNode;
     Kernel "the kernel", Machine, AnyNode, Direct [HostTask, Cpu, Memory, Disk];
     Network "the network", Machine, AnyNode;
     Clock "the clock", Machine, AnyNode;
-    Machine "the machine", Machine, AnyNode, Transitive [Vm, VmNetwork], Direct [Host, HostTask, Cpu, Memory, Disk, Kernel, Network];
-    Talos "Talos's API", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel, Network];
+    Machine "the node", Machine, AnyNode, Transitive [Vm, VmNetwork], Direct [Host, HostTask, Cpu, Memory, Disk, Kernel, Network];
+    Talos "the Talos API", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel, Network];
     Runtime "the container runtime", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel];
     Kubelet "the kubelet", Machine, AnyNode, Transitive [Machine, Runtime], Direct [Cpu, Memory, Disk, Kernel];
-    EtcdMemory "etcd's memory", Etcd, AnyNode, Direct [Memory];
-    Wal "etcd's writes to its disk", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
-    EtcdCerts "etcd's certificates", Etcd, AnyNode;
-    EtcdMember "a member of etcd", Etcd, AnyNode, Transitive [Machine, EtcdCerts],
+    EtcdMemory "etcd memory usage", Etcd, AnyNode, Direct [Memory];
+    Wal "etcd disk writes", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
+    EtcdCerts "the etcd certificates", Etcd, AnyNode;
+    EtcdMember "the etcd member", Etcd, AnyNode, Transitive [Machine, EtcdCerts],
         Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, Wal], Liveness [Runtime, EtcdMemory];
-    EtcdPeers "etcd's member list", Etcd, AnyNode;
-    EtcdData "etcd's data", Etcd, AnyNode;
-    EtcdQuorum "etcd's quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember], Direct [HostTask, Cpu, Network, Wal, EtcdPeers];
-    EtcdMembership "a member's place in etcd", Etcd, AnyNode, Transitive [EtcdMember, EtcdQuorum], Direct [Cpu, Disk, EtcdPeers];
-    EtcdRedundancy "etcd's spare members", Etcd, AnyNode, Transitive [EtcdMembership], Direct [EtcdPeers];
-    EtcdAccess "the API servers' way to etcd", Apiserver, AnyNode, Direct [Cpu, Wal, EtcdCerts, EtcdData, EtcdQuorum];
-    ApiCerts "the API servers' certificates", Apiserver, AnyNode;
-    ApiMemory "the API server's memory", Apiserver, AnyNode, Direct [Memory];
-    Apiserver "an API server", Apiserver, AnyNode, Transitive [Machine, EtcdQuorum, EtcdMembership, EtcdAccess, ApiCerts],
+    EtcdPeers "the etcd member list", Etcd, AnyNode;
+    EtcdData "the etcd database", Etcd, AnyNode;
+    EtcdQuorum "etcd quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember], Direct [HostTask, Cpu, Network, Wal, EtcdPeers];
+    EtcdMembership "etcd membership", Etcd, AnyNode, Transitive [EtcdMember, EtcdQuorum], Direct [Cpu, Disk, EtcdPeers];
+    EtcdRedundancy "etcd failure tolerance", Etcd, AnyNode, Transitive [EtcdMembership], Direct [EtcdPeers];
+    EtcdAccess "API server connectivity to etcd", Apiserver, AnyNode, Direct [Cpu, Wal, EtcdCerts, EtcdData, EtcdQuorum];
+    ApiCerts "the API server certificates", Apiserver, AnyNode;
+    ApiMemory "API server memory usage", Apiserver, AnyNode, Direct [Memory];
+    Apiserver "the API server", Apiserver, AnyNode, Transitive [Machine, EtcdQuorum, EtcdMembership, EtcdAccess, ApiCerts],
         Direct [Cpu, Memory, Disk, Kernel, Network, Clock, Wal], Liveness [Runtime, Kubelet, ApiMemory];
-    Controllers "the controller manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
+    Controllers "kube-controller-manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
         Direct [Cpu, Memory, Wal], Liveness [Runtime, Kubelet];
-    Scheduler "the scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, Wal], Liveness [Runtime, Kubelet];
-    Leases "the nodes' leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
+    Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, Wal], Liveness [Runtime, Kubelet];
+    Leases "the node leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
     Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, Leases];
 }
 
@@ -196,91 +196,91 @@ pub static LINK_OVERRIDES: &[LinkOverride] = &[
         causes: &[&etcd::no_space::RULE],
         effects: &[&etcd::no_leader::RULE, &etcd::quorum_lost::RULE, &etcd::leader_flapping::RULE],
         link: None,
-        rationale: "A full etcd still elects its leader, and serves reads.",
+        rationale: "etcd still elects a leader and serves reads after it exceeds its space quota.",
     },
     LinkOverride {
         causes: &[&etcd::learner_stuck::RULE],
         effects: &[&etcd::member_down::RULE],
         link: Some(CausalLink::Always),
-        rationale: "A learner that is left in the member list keeps its own node from joining.",
+        rationale: "A stale learner in the member list prevents its node from rejoining.",
     },
     LinkOverride {
         causes: &[&etcd::member_down::RULE],
         effects: &[&etcd::learner_stuck::RULE],
         link: None,
-        rationale: "A learner that has ended for any other reason is not reported as stuck.",
+        rationale: "A learner that exited for any other reason is not reported as stuck.",
     },
     LinkOverride {
         causes: &[&etcd::slow_disk::RULE],
         effects: &[&etcd::leader_flapping::RULE],
         link: Some(CausalLink::IfEarlier),
-        rationale: "Elections add up slowly, so they show long after the disk became slow.",
+        rationale: "Leader elections accumulate slowly, so the finding opens long after the disk became slow.",
     },
     LinkOverride {
         causes: &[&etcd::near_quota::RULE],
         effects: &[&etcd::slow_disk::RULE],
         link: Some(CausalLink::IfEarlier),
-        rationale: "A very large database makes commits slow on a disk that still syncs the log fast.",
+        rationale: "A very large database slows down backend commits even when WAL fsync is fast.",
     },
     LinkOverride {
         causes: &[&apiserver::slow::RULE],
         effects: &[&apiserver::not_ready::RULE],
         link: None,
-        rationale: "An API server that is not ready names the check that fails. That check is nearer to the cause.",
+        rationale: "An API server that is not ready reports the failing check, which is closer to the root cause.",
     },
     LinkOverride {
         causes: &[&machine::memory_short::RULE],
         effects: &[&etcd::oom_killed::RULE, &apiserver::oom_killed::RULE],
         link: Some(CausalLink::IfEarlier),
-        rationale: "A kill proves that the shortage matters, however old it is.",
+        rationale: "An OOM kill shows that the memory shortage matters, however long ago the shortage began.",
     },
     LinkOverride {
         causes: &[&apiserver::oom_killed::RULE],
         effects: &[&apiserver::not_ready::RULE, &apiserver::hung::RULE],
         link: Some(CausalLink::IfRecent),
-        rationale: "After a kill an API server starts again, and that is slow on a machine without memory.",
+        rationale: "An OOM-killed API server restarts, and startup is slow on a node that is low on memory.",
     },
     LinkOverride {
         causes: &[&host::vm_busy::RULE],
         effects: &[&host::vm_paused::RULE],
         link: Some(CausalLink::IfEarlier),
-        rationale: "A backup or a migration pauses its VM on purpose.",
+        rationale: "A backup or migration pauses the VM intentionally.",
     },
     LinkOverride {
         causes: &[&machine::clock_source_unstable::RULE],
         effects: &[&machine::clock_skewed::RULE],
         link: Some(CausalLink::Always),
-        rationale: "An unstable clock source harms nothing but the time.",
+        rationale: "An unstable clock source affects only the system time.",
     },
     LinkOverride {
         causes: &[&machine::unreachable::RULE, &machine::frozen::RULE],
         effects: &[&apiserver::followed_node::RULE],
         link: Some(CausalLink::IfEarlier),
-        rationale: "No API server should need another node. This finding shows that they do.",
+        rationale: "An API server should not depend on another node. This finding shows that the API servers do.",
     },
     LinkOverride {
         causes: &[&machine::leaving::RULE],
         effects: &[&etcd::member_removed::RULE, &host::vm_stopped::RULE, &host::vm_destroyed::RULE],
         link: Some(CausalLink::Always),
-        rationale: "Cluster API removes the member of a Machine that it deletes, and then stops and destroys its VM.",
+        rationale: "When Cluster API deletes a Machine, it removes the etcd member and then stops and destroys the VM.",
     },
     LinkOverride {
         causes: &[&machine::unconfigured::RULE],
         effects: &[&observer::trust_mismatch::RULE],
         link: Some(CausalLink::Always),
-        rationale: "A Talos without a configuration makes a CA of its own.",
+        rationale: "A Talos node without a machine configuration generates its own CA.",
     },
     LinkOverride {
         causes: &[&host::vm_destroyed::RULE],
         effects: &[&observer::hypervisor_unusable::RULE],
         link: Some(CausalLink::Always),
-        rationale: "defib no longer finds a VM that was destroyed.",
+        rationale: "defib cannot find a VM that was destroyed.",
     },
     LinkOverride {
         causes: &[&workers::vm_ended::RULE, &workers::starved::RULE, &workers::memory_short::RULE],
         effects: &[&workers::lost::RULE, &workers::flapping::RULE],
         link: Some(CausalLink::Always),
-        rationale: "defib asks a worker only after it was lost. Its fault says nothing about the control plane.",
+        rationale: "defib probes a worker only after losing it. A worker failure says nothing about the control plane.",
     },
 ];
 

@@ -49,7 +49,7 @@ impl<'a> MemoryAdvice<'a> {
         MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), kill }
     }
 
-    /// `3 GiB → 5 GiB: API server 1.5, etcd 0.4, others 0.9`.
+    /// `3 GiB → 5 GiB (usage at the last OOM kill was 1.5 GiB for API server, 0.9 GiB for other processes)`.
     pub(crate) fn summary(&self) -> String {
         let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
         let change =
@@ -61,7 +61,7 @@ impl<'a> MemoryAdvice<'a> {
             _ => (&victim[..], 0),
         };
         let is_significant = |bytes: u64| bytes > self.current_bytes / 40;
-        let describe = |name: &str, bytes: u64| format!("{name} {}", format_number(bytes, in_gib));
+        let describe = |name: &str, bytes: u64| format!("{} for {name}", format_size(bytes, in_gib));
         let mut entries = Vec::new();
         let mut others = used;
         for consumer in consumers.iter().filter(|consumer| is_significant(consumer.bytes)).take(MAX_LISTED_PROCESSES) {
@@ -69,9 +69,13 @@ impl<'a> MemoryAdvice<'a> {
             others = others.saturating_sub(consumer.bytes);
         }
         if is_significant(others) {
-            entries.push(describe("others", others));
+            entries.push(describe("other processes", others));
         }
-        if entries.is_empty() { change } else { format!("{change}: {}", entries.join(", ")) }
+        if entries.is_empty() {
+            change
+        } else {
+            format!("{change} (usage at the last OOM kill was {})", entries.join(", "))
+        }
     }
 
     /// The API server's memory request: a quarter more than it used, and at least 2 of 5 GiB, or that share of a
@@ -87,8 +91,8 @@ impl<'a> MemoryAdvice<'a> {
     }
 }
 
-/// Returns what to do after an OOM kill, as a sentence without its full stop: `Give cp1 more memory, 3 GiB → 5 GiB: API
-/// server 1.5, etcd 0.4, others 0.9`. `total_bytes` is the total that the kernel reports. If a pod reached its own
+/// Returns what to do after an OOM kill, as a sentence without its full stop: `Give cp1 more memory, 3 GiB → 5 GiB`,
+/// and the memory usage at that time. `total_bytes` is the total that the kernel reports. If a pod reached its own
 /// limit, the sentence is about that limit.
 pub fn format_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
     let Some(limit) = reached_pod_limit(kill) else {
@@ -161,11 +165,7 @@ pub(crate) fn placeholder_values(view: &ClusterView<'_>, node: &NodeName, within
     let was_enlarged = critical_kill.is_none() && history.is_some_and(|history| history.was_enlarged(view.now));
     let suffices = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
-    let kill_note = if advice.kill.is_some() {
-        ". That much was in use at the last kill. Without more, the kills go on"
-    } else {
-        ""
-    };
+    let kill_note = if advice.kill.is_some() { ". Otherwise, the OOM kills will continue" } else { "" };
     let mut entries = vec![
         (place::MEMORY_SUMMARY, format!(", {}{kill_note}", advice.summary())),
         (place::MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
@@ -184,7 +184,7 @@ pub(crate) fn describe_growth(view: &ClusterView<'_>, node: &NodeName, ago: Dura
     let Some(history) = view.store.memory.get(node) else { return String::new() };
     let Some(size) = history.size() else { return String::new() };
     let trends: [(&str, &MemoryTrend); 3] =
-        [("the memory in use", &history.used), (ETCD, &history.etcd), ("etcd's database", &history.database)];
+        [("memory usage", &history.used), (ETCD, &history.etcd), ("the etcd database", &history.database)];
     let mut text = String::new();
     for (label, trend) in trends {
         let Some(growth) = trend.growth_before(ago, view.now) else { continue };
@@ -193,7 +193,7 @@ pub(crate) fn describe_growth(view: &ClusterView<'_>, node: &NodeName, ago: Dura
         }
         let minutes = HumanDuration(Duration::from_secs(growth.period.as_secs().div_ceil(60).max(1) * 60));
         let prefix =
-            if text.is_empty() { format!("; in the {minutes} before, {label} grew") } else { format!(", {label}") };
+            if text.is_empty() { format!("; in the preceding {minutes}, {label} grew") } else { format!(", {label}") };
         let _ = write!(text, "{prefix} from {} to {} MiB", growth.from / MIB, growth.to / MIB);
     }
     text
@@ -202,7 +202,7 @@ pub(crate) fn describe_growth(view: &ClusterView<'_>, node: &NodeName, ago: Dura
 /// Describes why the kernel chose this process, as a sentence suffix. Empty if the log does not say.
 pub fn describe_victim_choice(kill: &OomKill) -> String {
     if let Some(limit) = reached_pod_limit(kill) {
-        return format!("; it reached its own limit of {} MiB", limit / MIB);
+        return format!("; the process hit its memory limit of {} MiB", limit / MIB);
     }
     let kill_order = kill.report.iter().flat_map(|report| &report.kill_order);
     let kill_order: Vec<String> =
@@ -210,7 +210,7 @@ pub fn describe_victim_choice(kill: &OomKill) -> String {
     if kill_order.len() < 2 {
         return String::new();
     }
-    format!("; by size and oom_score_adj, the kernel kills in this order: {}", kill_order.join(", "))
+    format!("; the OOM killer's order by size and oom_score_adj is {}", kill_order.join(", "))
 }
 
 /// Returns a process's display name. A process chooses its own name, so characters that could form a command are

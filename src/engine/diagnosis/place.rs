@@ -52,7 +52,8 @@ pub(crate) struct Placeholder {
 /// A machine's current and recommended memory and its consumers; follows `more memory`.
 pub(crate) const MEMORY_SUMMARY: Placeholder = Placeholder { token: "{memory-figures}", fallback: "" };
 /// The text before the command that lists memory consumers; empty if the kernel has already named them.
-pub(crate) const SEE_CONSUMERS: Placeholder = Placeholder { token: "{see-users}", fallback: "See who uses the memory" };
+pub(crate) const SEE_CONSUMERS: Placeholder =
+    Placeholder { token: "{see-users}", fallback: "List the processes that use the most memory" };
 /// The memory that a machine needs, in MiB; empty: it has enough.
 pub(crate) const MEMORY_MIB: Placeholder = Placeholder { token: "{mib}", fallback: "MIB" };
 /// The API server's memory request; empty: it needs a higher limit first.
@@ -69,7 +70,7 @@ pub(crate) const GUEST: Placeholder = Placeholder { token: "{guest}", fallback: 
 pub(crate) const TARGET_HOST: Placeholder = Placeholder { token: "{host}", fallback: "HOST" };
 /// An extra sentence without its full stop; empty if defib sees no scrub on that host.
 pub(crate) const PAUSE_SCRUB: Placeholder =
-    Placeholder { token: "{pause-scrub}", fallback: ". Pause a scrub on the host: `zpool scrub -p POOL`" };
+    Placeholder { token: "{pause-scrub}", fallback: ". Pause any ZFS scrub on the host: `zpool scrub -p POOL`" };
 /// One of the virtual machines of nodes that share a host, that host, and a host without a node.
 pub(crate) const VOTER: Placeholder = Placeholder { token: "{voter}", fallback: "VMID" };
 pub(crate) const VOTER_HOST: Placeholder = Placeholder { token: "{voter-host}", fallback: "the shared host" };

@@ -12,7 +12,7 @@ use crate::observation::{
     UnknownCause,
 };
 use crate::state::view::{ClusterView, ProbeLookup};
-use crate::time::UnixMs;
+use crate::time::{HumanDuration, UnixMs};
 
 /// One server of a node, and how defib probes it.
 #[derive(Debug)]
@@ -123,14 +123,57 @@ impl NodeServer {
         expired && detect_wrong_clock(view).is_none()
     }
 
-    /// Returns how long ago this server's CA expired. defib itself keeps trusting the server, but most clients verify
-    /// the whole chain and reject it, whatever its own certificate says.
-    pub(crate) fn ca_expired_for(&self, view: &ClusterView<'_>) -> Option<Duration> {
+    /// Returns a suffix such as ` on 2026-03-01` for this node's expired certificate, or an empty string if the date is
+    /// unknown.
+    pub(crate) fn expiry_suffix(&self, view: &ClusterView<'_>, node: &NodeName) -> String {
+        self.expired_at(view, node).map(|at| format!(" on {}", format_date(at))).unwrap_or_default()
+    }
+
+    /// Lists the nodes whose certificate has expired, each with the date if it is known: `cp1 (2026-03-01), cp2`.
+    pub(crate) fn list_expired(&self, view: &ClusterView<'_>) -> String {
+        let describe = |node: &NodeName| match self.expired_at(view, node) {
+            Some(at) => format!("{node} ({})", format_date(at)),
+            None => node.clone(),
+        };
+        Vec::from_iter(view.nodes().iter().filter(|node| self.has_expired(view, node)).map(describe)).join(", ")
+    }
+
+    /// Returns when this node's certificate expired, from the TLS error or the certificate that it last presented.
+    fn expired_at(&self, view: &ClusterView<'_>, node: &NodeName) -> Option<UnixMs> {
+        if let Some((TlsFault::Expired(Some(at)), _)) = self.tls_fault(view, node) {
+            return Some(*at);
+        }
+        let certificates = view.get::<Vec<ServerCertificate>>(node).ok()?;
+        let not_after = certificates.iter().find(|cert| cert.server == self.certificate_kind)?.not_after;
+        if not_after <= view.wall { Some(not_after) } else { None }
+    }
+
+    /// Returns when this server's CA expired, as in `on 2026-03-01 (3d ago)`. defib itself keeps trusting the server,
+    /// but most clients verify the whole chain and reject it, whatever its own certificate says.
+    pub(crate) fn describe_ca_expiry(&self, view: &ClusterView<'_>) -> Option<String> {
         let expiry = self.client_credential(view)?.ca_not_after?;
         // If no server is trusted any more, the CA may have been replaced long ago.
         let in_use = view.nodes().iter().any(|node| self.direct_lookup(view, node).is_some_and(ProbeLookup::is_alive));
-        if in_use && expiry.0 <= view.wall.0 { Some(view.wall.since(expiry)) } else { None }
+        if !in_use || expiry.0 > view.wall.0 {
+            return None;
+        }
+        Some(format!("on {} ({} ago)", format_date(expiry), HumanDuration(view.wall.since(expiry))))
     }
+}
+
+/// Formats the UTC date as `2026-03-01`, with Howard Hinnant's `civil_from_days`. Date libraries take a `SystemTime`,
+/// which the engine must not use.
+fn format_date(time: UnixMs) -> String {
+    // Years start in March here, so that a leap day is the last day of its year. An era has 400 years.
+    let days = time.0.div_euclid(86_400_000) + 719_468;
+    let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let months_since_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+    let month = (months_since_march + 2) % 12 + 1;
+    let year = era * 400 + year_of_era + i64::from(month <= 2);
+    format!("{year:04}-{month:02}-{day:02}")
 }
 
 /// Whether the certificate that this server last presented is still valid; `None` if it presented none.
@@ -187,4 +230,16 @@ pub(crate) fn any_responded(view: &ClusterView<'_>) -> bool {
         server.direct_lookup(view, node).is_some_and(ProbeLookup::has_responded)
     };
     ALL_SERVERS.iter().any(|server| view.nodes().iter().any(|node| responded(server, node)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_are_in_utc_and_respect_leap_years() {
+        let dates = [-1, 0, 951_782_400_000, 1_772_323_199_999, 1_772_323_200_000, 4_107_542_400_000];
+        let expected = ["1969-12-31", "1970-01-01", "2000-02-29", "2026-02-28", "2026-03-01", "2100-03-01"];
+        assert_eq!(dates.map(|ms| format_date(UnixMs(ms))), expected);
+    }
 }

@@ -20,7 +20,7 @@ fn clear_if_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
         return RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip));
     }
     if view.store.windows.vip_holder().is_none() {
-        return RuleVerdict::Unknown(reason!("defib cannot tell which node holds the address").into());
+        return RuleVerdict::Unknown(reason!("defib cannot determine which node holds the VIP").into());
     }
     RuleVerdict::Clear
 }

@@ -14,14 +14,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-cannot-use-etcd",
-    description: "the API server has failed its check of etcd for 30 s, or did until it ended, while etcd on the same node serves defib",
-    title: "the API server of {node} cannot use etcd, although etcd works",
+    description: "the API server has been failing its etcd readiness check for 30 s (or was until it exited), while \
+                  etcd on the same node responds to defib",
+    title: "the API server on {node} cannot connect to etcd, although etcd is healthy",
     next_steps: &[
-        "Check its client certificate for etcd, its `--etcd-servers`, and the firewall on etcd's client port.",
-        "See its log. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
+        "On {node}, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules \
+         for the etcd client port.",
+        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
+         `talosctl -n {address} logs -k ID`.",
     ],
     kubeadm_steps: &[
-        "Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on etcd's client port.",
+        "On {node}, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its \
+         `--etcd-servers` flag and the firewall rules for the etcd client port.",
         APISERVER_LOG,
     ],
     component: Component::Apiserver,
@@ -39,8 +43,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let failed_etcd_check = view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
     match view.store.etcd_access.last_failure_age(node, view.now) {
-        Some(_) => RuleVerdict::raised(format!("/readyz failed at etcd, while etcd on {node} served defib"))
-            .with_onset_age(MIN_FAILURE_DURATION),
+        Some(_) => RuleVerdict::raised(format!(
+            "the etcd check in /readyz failed while etcd on {node} was responding to defib"
+        ))
+        .with_onset_age(MIN_FAILURE_DURATION),
         None if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) => {
             RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::EtcdReadLinearizable))
         }

@@ -6,26 +6,29 @@ use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
-use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-expired",
-    description: "the certificates of all API servers that answer, or the Kubernetes CA, have expired. Clients refuse to connect",
-    title: "the certificates of the API servers have expired",
+    description: "the Kubernetes CA has expired, or the certificates of all reachable API servers have expired. \
+                  Clients reject the TLS handshake",
+    title: "the API server certificates have expired",
     next_steps: &[
-        "If only the servers' certificates have expired, reboot one node at a time: `talosctl -n {any} reboot`. Talos issues new ones.",
-        "If the Kubernetes CA has expired, replace it by hand in the machine configuration (`cluster.ca`, or from Talos 1.14 on the document `KubeAPIServerCAConfig`). `talosctl rotate-ca` works only before it expires.",
+        "If only the API server certificates have expired, reboot one node at a time so that Talos issues new \
+         certificates: `talosctl -n {any} reboot`.",
+        "If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the \
+         `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an \
+         expired CA.",
     ],
     kubeadm_steps: &[
-        "See which have expired, on a control-plane node: `kubeadm certs check-expiration`.",
+        "On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.",
         RENEW_ALL_CERTS,
         RESTART_CONTROL_PLANE,
     ],
     component: Component::ApiCerts,
     failure_mode: FailureMode::Invalid,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoAccess, "the certificates of the API servers have expired")],
+    tags: &[RuleTag::Outage(OutageImpact::NoAccess, "the API server certificates have expired")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::Credentials],
     timing: DebounceTiming::from_millis(2_000, 1_000),
@@ -34,8 +37,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    if let Some(ago) = servers::APISERVER.ca_expired_for(view) {
-        return RuleVerdict::raised(format!("the Kubernetes CA expired {} ago", HumanDuration(ago)));
+    if let Some(when) = servers::APISERVER.describe_ca_expiry(view) {
+        return RuleVerdict::raised(format!("the Kubernetes CA expired {when}"));
     }
     let expired = servers::APISERVER.nodes_with_expired_cert(view);
     if view.nodes().iter().any(|node| view.get::<ApiserverStatus>(node).is_ok()) {
@@ -50,8 +53,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
         return if clear {
             RuleVerdict::Clear
         } else {
-            RuleVerdict::Unknown(reason!("defib has seen no API server's certificate yet").into())
+            RuleVerdict::Unknown(reason!("defib has not seen an API server certificate yet").into())
         };
     }
-    RuleVerdict::raised(format!("the API servers' certificates have expired on {}", expired.join(", ")))
+    RuleVerdict::raised(format!("the API server certificate has expired on {}", servers::APISERVER.list_expired(view)))
 }

@@ -17,11 +17,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "certificate-expiring",
-    description: "the certificate of the node's API server or etcd expires within 7 days or a quarter of its lifetime, or has expired",
-    title: "a certificate on {node} expires soon or has expired",
+    description: "the node's API server or etcd certificate has expired, or expires within 7 days (or a quarter of \
+                  its lifetime, if that is shorter)",
+    title: "a certificate on {node} is about to expire or has expired",
     next_steps: &[
-        "Talos issues a new one when the node restarts: `talosctl -n {address} reboot`, one node at a time.",
-        "If the CA has expired, too, replace the CA first.",
+        "Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`. Reboot only one node \
+         at a time.",
+        "If the CA has also expired, replace the CA first.",
     ],
     kubeadm_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
     component: Component::ApiCerts,
@@ -44,14 +46,14 @@ pub(crate) static WITHIN: Threshold = Threshold {
     min: 3_600.0,
     max: 31_536_000.0,
     constraint: None,
-    source: "kubernetes-mixin, KubeClientCertificateExpiration: 7 days",
+    source: "the kubernetes-mixin alert KubeClientCertificateExpiration fires at 7 days",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     // An expired certificate of the API server is more than a risk, and has a finding of its own.
     if servers::ETCD.has_expired(view, node) {
-        return RuleVerdict::raised("the certificate of its etcd has expired".to_owned());
+        return RuleVerdict::raised(format!("the etcd certificate expired{}", servers::ETCD.expiry_suffix(view, node)));
     }
     let within = view.threshold_duration(&WITHIN);
     let served = view.get::<Vec<ServerCertificate>>(node);
@@ -80,7 +82,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let certificate = certificates.iter().find(|certificate| certificate.server == server);
         let margin = renewal_margin(within, certificate.and_then(|certificate| certificate.lifetime));
         if let Some(expiry) = describe_expiry(not_after, view.wall, margin) {
-            expiring.push(format!("the certificate of its {} {}", server.name(), expiry));
+            expiring.push(format!("the {} certificate {}", server.name(), expiry));
         }
     }
     let knows_apiserver = expiries.iter().any(|(server, _)| *server == TlsServer::Apiserver);

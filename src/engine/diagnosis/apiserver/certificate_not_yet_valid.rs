@@ -13,13 +13,19 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-certificate-not-yet-valid",
-    description: "the certificate of this API server begins in the future, because the node's clock was ahead when it was issued. Clients refuse to connect to it",
-    title: "the certificate of the API server on {node} is not valid yet",
+    description: "the API server certificate's validity period starts in the future because the node's clock was \
+                  ahead when it was issued. Clients reject the TLS handshake",
+    title: "the API server certificate on {node} is not yet valid",
     next_steps: &[
-        "Check the node's clock: `talosctl -n {address} time`.",
-        "If it is right, let Talos issue a new certificate: `talosctl -n {address} reboot`.",
+        "Check the clock on {node}: `talosctl -n {address} time`.",
+        "If the clock is correct, reboot {node} so that Talos issues a new certificate: `talosctl -n {address} \
+         reboot`.",
     ],
-    kubeadm_steps: &["Correct the clock of {node}, and its hardware clock.", RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
+    kubeadm_steps: &[
+        "Correct the system clock and the hardware clock on {node}.",
+        RENEW_NODE_CERTS,
+        RESTART_CONTROL_PLANE,
+    ],
     component: Component::ApiCerts,
     failure_mode: FailureMode::Invalid,
     class: Severity::Degraded(NodeLoss::Api),
@@ -43,6 +49,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         return RuleVerdict::raised(detail.to_owned());
     }
     RuleVerdict::Unknown(
-        reason!("its certificate is not valid yet, but the clock of defib's host may be behind").into(),
+        reason!("the API server certificate is not yet valid, but the clock on defib's host may be behind").into(),
     )
 }

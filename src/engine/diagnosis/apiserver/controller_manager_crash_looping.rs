@@ -16,11 +16,11 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "controller-manager-crash-looping",
-    description: "kube-controller-manager on this node was started at least three times within ten minutes, and has not run for two minutes since. While it runs on another node, its work is done there",
-    title: "the controller manager of {node} crashes again and again",
-    next_steps: &[
-        "See why: `talosctl -n {address} logs -k kube-system/kube-controller-manager-{node}:kube-controller-manager`.",
-    ],
+    description: "kube-controller-manager on this node started at least 3 times in 10 minutes and has not stayed up \
+                  for 2 minutes since. There is no impact while it runs on another node",
+    title: "kube-controller-manager on {node} is crash-looping",
+    next_steps: &["Check the kube-controller-manager logs on {node}: `talosctl -n {address} logs -k \
+         kube-system/kube-controller-manager-{node}:kube-controller-manager`."],
     kubeadm_steps: &[],
     component: Component::Controllers,
     failure_mode: FailureMode::Exited,
@@ -63,9 +63,9 @@ pub(super) fn assess_crash_loop(
         return RuleVerdict::Clear;
     }
     let count = match starts().count() {
-        1 => "1 start".to_owned(),
-        many => format!("{many} starts"),
+        1 => "once".to_owned(),
+        many => format!("{many} times"),
     };
-    let state = if is_running { "runs" } else { "does not run" };
-    RuleVerdict::raised(format!("{name}: {count} within {}, {state} now", HumanDuration(START_WINDOW)))
+    let state = if is_running { "is running" } else { "is not running" };
+    RuleVerdict::raised(format!("{name} started {count} in the last {} and {state} now", HumanDuration(START_WINDOW)))
 }

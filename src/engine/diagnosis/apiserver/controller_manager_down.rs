@@ -18,18 +18,25 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "controller-manager-down",
-    description: "kube-controller-manager has run, or renewed its lease, on no node for a minute. Deployments do not roll out, failed pods are not replaced, and Services are not updated. Running pods continue",
-    title: "no controller manager runs",
-    next_steps: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
+    description: "kube-controller-manager has not been running, or has not renewed its lease, on any node for 1 \
+                  minute. Deployments do not roll out, failed pods are not replaced and Services are not updated. \
+                  Running pods are not affected",
+    title: "kube-controller-manager is down on all nodes",
+    next_steps: &[
+        "Find the kube-controller-manager container ID: `talosctl -n {any} containers -k`. Then check its logs: \
+         `talosctl -n {any} logs -k ID`.",
+    ],
     kubeadm_steps: &[
-        "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.",
+        "On each control plane node, as root, look for exited containers: `crictl ps -a --name \
+         '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name \
+         '^kube-controller-manager$')`.",
         KUBELET_LOG,
         END_BACK_OFF,
     ],
     component: Component::Controllers,
     failure_mode: FailureMode::Exited,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoControllers, "no controller manager runs"), RuleTag::Intermittent],
+    tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::Intermittent],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
     timing: TIMING,
@@ -59,7 +66,7 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<Ru
     Some(match reports.iter().filter_map(|leaders| leaders.renewed_ago(name)).min() {
         Some(ago) if ago >= ABANDONED_LEASE_AGE && !was_open => return None,
         Some(ago) if ago >= lease_duration => RuleVerdict::raised(format!(
-            "{name} has not renewed its lease for {}: it works on no node",
+            "{name} has not renewed its leader lease for {}, so no instance is active",
             HumanDuration(ago)
         )),
         // Without a lease, the component runs elsewhere or without leader election.
@@ -103,10 +110,10 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
         // If the cluster runs it elsewhere, no control-plane node lists it, so the unknown nodes do not matter.
         (Some(_), true) if runs_elsewhere && !was_open => RuleVerdict::Clear,
         (Some(reason), _) => assess_lease(view, name, was_open).unwrap_or(RuleVerdict::Unknown(reason)),
-        (None, false) => RuleVerdict::raised(format!("{name} runs on no node; it exited on {}", exited.join(", "))),
-        (None, true) if was_open => {
-            RuleVerdict::raised(format!("{name} runs on no node, and no node lists it any more"))
+        (None, false) => {
+            RuleVerdict::raised(format!("{name} exited on {} and is not running on any node", exited.join(", ")))
         }
+        (None, true) if was_open => RuleVerdict::raised(format!("no node has a {name} container anymore")),
         (None, true) => RuleVerdict::Clear,
     }
 }

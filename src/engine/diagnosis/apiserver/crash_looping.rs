@@ -20,14 +20,21 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-crash-looping",
-    description: "the API server does not run, and the kubelet is in back-off (CrashLoopBackOff, up to 5 minutes). Or it was started at least three times within ten minutes and does not answer",
-    title: "the API server of {node} crashed, and the kubelet waits before it starts it again",
+    description: "the API server is not running and is in CrashLoopBackOff (a restart backoff of up to 5 minutes), \
+                  or it started at least 3 times in 10 minutes and is not responding",
+    title: "the API server on {node} is in CrashLoopBackOff",
     next_steps: &[
-        "See why it crashed. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
-        "If `poststarthook/rbac/bootstrap-roles` fails at every start, look for an admission webhook on roles that has no pod.",
-        "Fix the cause. Then skip the back-off: `talosctl -n {address} service kubelet restart`.",
+        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
+         `talosctl -n {address} logs -k ID`.",
+        "If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that matches \
+         RBAC roles and has no running pod.",
+        "Fix the cause, then restart the kubelet on {node} to reset the backoff: `talosctl -n {address} service \
+         kubelet restart`.",
     ],
-    kubeadm_steps: &[APISERVER_LOG, "Fix the cause. Then skip the back-off: `systemctl restart kubelet`."],
+    kubeadm_steps: &[
+        APISERVER_LOG,
+        "Fix the cause, then restart the kubelet on {node} to reset the backoff: `systemctl restart kubelet`.",
+    ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
     class: Severity::Degraded(NodeLoss::Api),
@@ -47,7 +54,7 @@ pub(crate) static STARTS: Threshold = Threshold {
     min: 2.0,
     max: 64.0,
     constraint: None,
-    source: "one is a restart, two may be a roll-out that was taken back",
+    source: "one start is a normal restart; two may be a rollout and its rollback",
 };
 
 pub(crate) static WITHIN: Threshold = Threshold {
@@ -58,7 +65,7 @@ pub(crate) static WITHIN: Threshold = Threshold {
     min: 60.0,
     max: 86_400.0,
     constraint: None,
-    source: "KEP-4603: six starts before the wait between them is the longest, 5m",
+    source: "the restart backoff reaches its maximum of 5m after six starts (KEP-4603)",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -74,19 +81,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let starts = view.store.windows.starts_since(node, APISERVER, view.now - within).count() as u64;
     let verdict = match (view.is_apiserver_running(node), view.back_off(node)) {
         (Some(false), Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
-            "back-off of {}, {} left{}",
+            "the restart backoff is {} ({} remaining){}",
             HumanDuration(back_off.length),
             HumanDuration(back_off.remaining),
             describe_exit_cause(view, node)
         )),
         // Between the end of a back-off and the next crash, it is still the same loop.
         (Some(_), Some(back_off)) if was_open => RuleVerdict::raised(format!(
-            "the back-off of {} is over, no answer yet{}",
+            "still not responding after a restart backoff of {}{}",
             HumanDuration(back_off.length),
             describe_exit_cause(view, node)
         )),
         (Some(_), _) if starts >= view.threshold_count(&STARTS) => RuleVerdict::raised(format!(
-            "{starts} starts within {}, no answer{}",
+            "started {starts} times in the last {} and is not responding{}",
             HumanDuration(within),
             describe_exit_cause(view, node)
         )),

@@ -11,14 +11,16 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-down",
-    description: "the machine answers, but the API server's port is closed or its container does not run",
-    title: "the API server of {node} does not run",
+    description: "the node is reachable, but the API server's port is closed or its container is not running",
+    title: "the API server on {node} is not running",
     next_steps: &[
-        "See why it stopped. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
+        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
+         `talosctl -n {address} logs -k ID`.",
     ],
     kubeadm_steps: &[
         APISERVER_LOG,
-        "If the log names no cause, check the services and the disk: `systemctl is-active kubelet containerd`, `df -h`. Then read `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
+        "If the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df \
+         -h`. Then check the service logs: `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
         END_BACK_OFF,
     ],
     component: Component::Apiserver,
@@ -43,15 +45,15 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let details = describe_exit_cause(view, node);
     let verdict = match lookup.failure() {
         Some(failure) if failure.proves_process_down() => RuleVerdict::raised(match is_running {
-            Some(false) => format!("port closed, container not running{details}"),
-            _ => format!("port closed{}", last_failed_checks(view, node)),
+            Some(false) => format!("the port is closed and the container is not running{details}"),
+            _ => format!("the port is closed{}", last_failed_checks(view, node)),
         }),
         // A server presented a certificate, so one is running.
         Some(ProbeFailure::Tls { .. }) if was_open && is_running.is_none() => RuleVerdict::Clear,
         Some(failure)
             if failure.proves_machine_up() && (is_running == Some(false) || was_open && is_running != Some(true)) =>
         {
-            RuleVerdict::raised(format!("container not running ({failure}){details}"))
+            RuleVerdict::raised(format!("the container is not running ({failure}){details}"))
         }
         _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Apiserver)),
     };
@@ -72,7 +74,7 @@ pub(super) fn reports_own_cause(view: &ClusterView<'_>, node: &NodeName) -> bool
 fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
     let checks = view.store.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_checks);
     match checks {
-        Some(checks) => format!("; until it ended, /readyz failed: {checks}"),
+        Some(checks) => format!("; /readyz was failing before the exit ({checks})"),
         None => String::new(),
     }
 }
@@ -80,14 +82,14 @@ fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
 /// Describes why the container is not running, from the kubelet or its own last log lines. Empty if neither says.
 pub(super) fn describe_exit_cause(view: &ClusterView<'_>, node: &NodeName) -> String {
     if let Some((problem, _)) = view.pod_error(node) {
-        return format!(": the kubelet {} ({})", problem.kind.description(), problem.message);
+        return format!("; the kubelet {} ({})", problem.kind.description(), problem.message);
     }
     let cause = match view.apiserver_exit(node) {
         Some((exit, _)) if exit.cause != ExitCause::NoErrorLogged => {
             let message = if exit.log_line.is_empty() { String::new() } else { format!(" ({})", exit.log_line) };
-            format!(": it {}{message}", exit.cause.description())
+            format!("; the API server {}{message}", exit.cause.description())
         }
-        Some((exit, _)) if !exit.log_line.is_empty() => format!(": it gave up ({})", exit.log_line),
+        Some((exit, _)) if !exit.log_line.is_empty() => format!("; the API server exited ({})", exit.log_line),
         _ => String::new(),
     };
     cause + &last_failed_checks(view, node)

@@ -16,15 +16,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiservers-followed-node",
-    description: "one machine does not answer, and within two minutes all other API servers failed, although the etcd members on their nodes work",
-    title: "the other API servers failed right after one node was lost",
+    description: "one node became unreachable and all other API servers failed within 2 minutes, although etcd on \
+                  their nodes is healthy",
+    title: "all remaining API servers failed right after one node became unreachable",
     next_steps: &[
-        "Bring that node back.",
-        "If you cannot, see why the others fail. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`.",
+        "Bring the unreachable node back online.",
+        "If that is not possible, find the container ID of a failing API server: `talosctl -n {any} containers -k`. \
+         Then check its logs: `talosctl -n {any} logs -k ID`.",
     ],
     kubeadm_steps: &[
-        "Bring that node back.",
-        "If you cannot, put a working address first in `--etcd-servers`, in `/etc/kubernetes/manifests/kube-apiserver.yaml` on the other nodes.",
+        "Bring the unreachable node back online.",
+        "If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and \
+         list a healthy etcd member first in `--etcd-servers`.",
     ],
     component: Component::EtcdAccess,
     failure_mode: FailureMode::Exited,
@@ -81,5 +84,5 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         return RuleVerdict::Clear;
     }
     let others = Vec::from_iter(others.into_iter().map(String::as_str)).join(", ");
-    RuleVerdict::raised(format!("{lost_node} was lost; etcd still works on {others}"))
+    RuleVerdict::raised(format!("{lost_node} became unreachable; etcd is still healthy on {others}"))
 }

@@ -15,14 +15,17 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-hung",
     description: "the API server accepts connections, but `/livez?exclude=etcd` times out",
-    title: "the API server of {node} does not answer",
+    title: "the API server on {node} is unresponsive",
     next_steps: &[
-        "See its log: `talosctl -n {address} logs -k kube-system/kube-apiserver-{node}:kube-apiserver`.",
-        "Restart its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
+        "Check the API server logs on {node}: `talosctl -n {address} logs -k \
+         kube-system/kube-apiserver-{node}:kube-apiserver`.",
+        "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then restart the \
+         container: `talosctl -n {address} restart -k ID`.",
     ],
     kubeadm_steps: &[
         APISERVER_LOG,
-        "Restart its container: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.",
+        "Restart the API server container on {node}: `crictl stop --timeout 10 $(crictl ps -q --name \
+         '^kube-apiserver$')`.",
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
@@ -44,7 +47,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let lookup = view.lookup_node(node, ProbeKind::Apiserver);
     match lookup.failure() {
         Some(failure) if failure.is_unresponsive() => {
-            RuleVerdict::raised(format!("connects, but does not answer: {failure}")).with_onset_age(MIN_HANG_AGE)
+            RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
+                .with_onset_age(MIN_HANG_AGE)
         }
         Some(failure) if failure.proves_machine_up() => RuleVerdict::Clear,
         None if lookup.is_alive() => RuleVerdict::Clear,

@@ -17,21 +17,25 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "node-leases-stopped",
-    description: "an API server is ready, but two thirds of the nodes stopped renewing their lease at the same time, at least 45 s ago. Kubernetes marks these nodes NotReady and removes their pods from Services",
-    title: "most nodes can no longer report to the API servers",
+    description: "an API server is ready, but two thirds of the nodes stopped renewing their leases at the same \
+                  time, at least 45 s ago. Kubernetes marks these nodes NotReady and removes their pods from Service \
+                  endpoints",
+    title: "most nodes stopped sending heartbeats to the API server",
     next_steps: &[
-        "See why on one of these nodes: `talosctl -n {any} logs kubelet`.",
-        "Look for expired kubelet certificates, a wrong API address, or a webhook that refuses writes.",
+        "Check the kubelet logs on an affected node: `talosctl -n {any} logs kubelet`.",
+        "Look for expired kubelet certificates, a wrong API server address or an admission webhook that rejects \
+         writes.",
     ],
     kubeadm_steps: &[
-        "See why on one of these nodes: `journalctl -u kubelet -n 100 --no-pager`.",
-        "See whether its certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.",
-        "Look for a wrong API address, or a webhook that refuses writes, too.",
+        "Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.",
+        "Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in \
+         /var/lib/kubelet/pki/kubelet-client-current.pem`.",
+        "Also look for a wrong API server address or an admission webhook that rejects writes.",
     ],
     component: Component::Leases,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot write to the API servers")],
+    tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot renew their node leases")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver],
     // The leases that defib reads have already stopped for 45 s.
@@ -48,7 +52,9 @@ const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if remaining_grace_period(view).is_some() {
-        return RuleVerdict::Unknown(reason!("an API server is ready again, and kubelets need a moment").into());
+        return RuleVerdict::Unknown(
+            reason!("an API server just became ready, so the kubelets may still be reconnecting").into(),
+        );
     }
     match stopped_leases(view) {
         Ok(None) => RuleVerdict::Clear,
@@ -63,7 +69,7 @@ fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
     let time = HumanDuration(*stopped_for);
     let ellipsis = if *stopped > names.len() as u64 { ", …" } else { "" };
     let text =
-        format!("{stopped} of {moved} nodes have not renewed their lease for {time} ({}{ellipsis})", names.join(", "));
+        format!("{stopped} of {moved} nodes have not renewed their leases for {time} ({}{ellipsis})", names.join(", "));
     RuleVerdict::raised(text).with_onset_age(stopped_for.saturating_sub(MEAN_LEASE_AGE))
 }
 

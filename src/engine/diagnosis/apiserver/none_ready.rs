@@ -15,17 +15,21 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "no-apiserver-ready",
-    description: "etcd has quorum and answers defib, but no API server is ready, and most of them report that etcd fails. Their client certificate for etcd, or the network to port 2379, is broken",
-    title: "the API servers cannot use etcd, although etcd works",
+    description: "etcd has quorum and responds to defib, but no API server is ready and most of them fail their etcd \
+                  readiness check. The cause is their etcd client certificate or the network path to port 2379",
+    title: "the API servers cannot connect to etcd, although etcd is healthy",
     next_steps: &[
-        "Check the API servers' client certificate for etcd, and the firewall on etcd's client port.",
-        "See which of their checks fail: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
+        "Check the API servers' etcd client certificate and the firewall rules for the etcd client port.",
+        "List the failing readiness checks: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
     kubeadm_steps: &[],
     component: Component::EtcdAccess,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoApiServer, "none can use etcd, although etcd has quorum")],
+    tags: &[RuleTag::Outage(
+        OutageImpact::NoApiServer,
+        "the API servers cannot connect to etcd, although etcd has quorum",
+    )],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     // Same as `apiserver-not-ready`, so that both open together and form one incident.
@@ -49,9 +53,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let is_majority = |count: usize| count * 2 > nodes.len();
     match unknown.pop() {
         Some(reason) if is_majority(without_etcd.len() + unknown.len() + 1) => RuleVerdict::Unknown(reason),
-        None if is_majority(without_etcd.len()) => {
-            RuleVerdict::raised(format!("etcd answers defib, but not the API servers on {}", without_etcd.join(", ")))
-        }
+        None if is_majority(without_etcd.len()) => RuleVerdict::raised(format!(
+            "etcd responds to defib, but the API server's etcd check fails on {}",
+            without_etcd.join(", ")
+        )),
         _ => RuleVerdict::Clear,
     }
 }

@@ -10,9 +10,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-not-ready",
-    description: "the API server answers `/readyz`, and reports that it is not ready",
-    title: "the API server of {node} is not ready",
-    next_steps: &["See which of its checks fail: `kubectl -s https://{address}:{port} get --raw '/readyz?verbose'`."],
+    description: "the API server responds to `/readyz` but reports that it is not ready",
+    title: "the API server on {node} is not ready",
+    next_steps: &["List the failing readiness checks on {node}: `kubectl -s https://{address}:{port} get --raw \
+         '/readyz?verbose'`."],
     kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
@@ -30,8 +31,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     match view.get::<ApiserverStatus>(node) {
         Ok(facts) if facts.ready => RuleVerdict::Clear,
-        Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz fails".to_owned()),
-        Ok(facts) => RuleVerdict::raised(format!("/readyz fails: {}", facts.failing_checks.join(", ")))
+        Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
+        Ok(facts) => RuleVerdict::raised(format!("/readyz is failing ({})", facts.failing_checks.join(", ")))
             .with_self_explained(reports_own_cause(view, node)),
         Err(UnknownReason::Failed { failure, .. }) if failure.proves_process_down() => RuleVerdict::Clear,
         Err(reason) => RuleVerdict::Unknown(reason),

@@ -12,15 +12,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-older-than-etcd",
-    description: "etcd's data went back on most members, as after a restore, and this API server has not restarted since",
-    title: "etcd's data went back, and the API server of {node} still has the newer state",
+    description: "etcd was rolled back on most members (for example by a snapshot restore), and this API server has \
+                  not restarted since",
+    title: "the API server on {node} has a stale cache because etcd was rolled back",
     next_steps: &[
-        "Restart the API servers one after the other. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
-        "Then restart the controller manager, the scheduler and your own controllers.",
+        "Restart the API servers one at a time. Find the container ID on {node}: `talosctl -n {address} containers \
+         -k`. Then restart the container: `talosctl -n {address} restart -k ID`.",
+        "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
     kubeadm_steps: &[
-        "Restart the API servers one after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^kube-apiserver$')`.",
-        "Then restart the controller manager, the scheduler and your own controllers.",
+        "Restart the API servers one at a time. On {node}: `crictl stop --timeout 30 $(crictl ps -q --name \
+         '^kube-apiserver$')`.",
+        "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Standalone,
@@ -52,6 +55,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
     let ago = view.now.since(*detected_at);
     let index = membership.last_report(first).map_or(0, |status| status.index);
-    RuleVerdict::raised(format!("{} ago; the raft index was {}, and is {index}", HumanDuration(ago), old.index))
-        .with_onset_age(ago)
+    RuleVerdict::raised(format!(
+        "rollback detected {} ago; the raft index was {} and is now {index}",
+        HumanDuration(ago),
+        old.index
+    ))
+    .with_onset_age(ago)
 }

@@ -17,18 +17,25 @@ use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
 /// The first next step for every memory shortage.
-pub(crate) const ADD_MEMORY_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}: `qm set {vm} --memory {mib}`, then `qm reboot {vm}`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.";
+pub(crate) const ADD_MEMORY_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}: `qm set {vm} \
+    --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, starting with any node whose API server is \
+    down. Continue when `defib check` shows `✓ ok`.";
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_REQUEST_STEP: &str = "Then raise the API server's memory request. This restarts it: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: {request}}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.";
+pub(crate) const RAISE_REQUEST_STEP: &str = "Then raise the API server's memory request on {node} (this restarts the \
+    API server): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
+    {request}}}}}}'`. Keep the request below the memory limit. For Talos 1.14 and later, see `KubeAPIServerConfig`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-oom-killed",
-    description: "the kernel or Talos killed the API server within the last 10 minutes, because memory ran out. It closes earlier when the machine has more memory",
-    title: "the API server of {node} was OOM-killed",
+    description: "the kernel or Talos OOM-killed the API server in the last 10 minutes. The finding resolves earlier \
+                  if the node gets more memory",
+    title: "the API server on {node} was OOM-killed",
     next_steps: &[
         ADD_MEMORY_STEP,
         RAISE_REQUEST_STEP,
-        "If the API server reached its own memory limit, raise that: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.",
+        "If the API server on {node} hit its memory limit, raise the limit: `talosctl -n {address} patch mc -p \
+         '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use a `KubeAPIServerConfig` \
+         document (Talos 1.14), set `resources` there instead.",
     ],
     kubeadm_steps: &[],
     component: Component::ApiMemory,
@@ -50,7 +57,7 @@ pub(crate) static WITHIN: Threshold = Threshold {
     min: 60.0,
     max: 86_400.0,
     constraint: None,
-    source: "incident B: each start took the memory within a minute",
+    source: "in incident B, the API server ran out of memory within a minute of each start",
 };
 
 /// Returns the longer of the reporting windows for API server and etcd kills.
@@ -71,10 +78,16 @@ pub(crate) fn assess_oom_kills(
     };
     let recent: Vec<_> = kills.iter().filter(|(kill, ago)| kill.process == process && *ago < within).collect();
     let Some((last, ago)) = recent.last() else { return RuleVerdict::Clear };
-    let size = if last.rss_bytes == 0 { String::new() } else { format!(" at {} MiB", last.rss_bytes / MIB) };
-    let times = if recent.len() == 1 { "once".to_owned() } else { format!("{} times", recent.len()) };
+    let size = if last.rss_bytes == 0 { String::new() } else { format!(", while using {} MiB", last.rss_bytes / MIB) };
+    let (times, latest) = match recent.len() {
+        1 => ("once".to_owned(), ""),
+        count => (format!("{count} times"), "most recently "),
+    };
     let details = memory::describe_growth(view, node, *ago) + &memory::describe_victim_choice(last);
-    let text =
-        format!("OOM-killed {times} within {}, last {} ago{size}{details}", HumanDuration(within), HumanDuration(*ago));
+    let text = format!(
+        "OOM-killed {times} in the last {} ({latest}{} ago{size}){details}",
+        HumanDuration(within),
+        HumanDuration(*ago)
+    );
     RuleVerdict::raised(text).with_last_occurrence(*ago)
 }

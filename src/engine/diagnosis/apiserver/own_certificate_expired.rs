@@ -9,9 +9,9 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-certificate-expired",
-    description: "the certificate of this API server has expired. Clients refuse to connect to it",
-    title: "the certificate of the API server on {node} has expired",
-    next_steps: &["Talos issues a new one when the node restarts: `talosctl -n {address} reboot`."],
+    description: "this API server's certificate has expired. Clients reject the TLS handshake",
+    title: "the API server certificate on {node} has expired",
+    next_steps: &["Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`."],
     kubeadm_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
     component: Component::ApiCerts,
     failure_mode: FailureMode::Unavailable,
@@ -29,7 +29,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let lookup = view.lookup_node(node, ProbeKind::Apiserver);
     if servers::APISERVER.has_expired(view, node) {
-        return RuleVerdict::raised("clients refuse to connect".to_owned());
+        let date = servers::APISERVER.expiry_suffix(view, node);
+        return RuleVerdict::raised(format!("the certificate expired{date}, so clients reject the TLS handshake"));
     }
     if lookup.has_responded() {
         RuleVerdict::Clear

@@ -11,11 +11,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-port-taken",
-    description: "the newest container of the API server ended with `address already in use`. An old API server, or another program, still has the port",
-    title: "another process holds the port of the API server on {node}",
+    description: "the latest API server container exited with `address already in use`. An old API server or another \
+                  process is still listening on the port",
+    title: "the API server port on {node} is in use by another process",
     next_steps: &[
-        "See which: `talosctl -n {address} netstat -lp`.",
-        "If it is an old API server, end its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
+        "Find the process that is listening on {node}: `talosctl -n {address} netstat -lp`.",
+        "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers \
+         -k`. Then terminate the container: `talosctl -n {address} restart -k ID`.",
     ],
     kubeadm_steps: &[],
     component: Component::Apiserver,

@@ -9,12 +9,15 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-refuses",
-    description: "the API server, or a proxy in front of it, answers `/readyz` with an error such as 429, 503 or 504",
-    title: "the API server of {node} refuses requests",
+    description: "the API server, or a proxy in front of it, responds to `/readyz` with an error such as 429, 503 or \
+                  504",
+    title: "the API server on {node} is rejecting requests",
     next_steps: &[
-        "See whether it is overloaded: `kubectl -s https://{address}:{port} get --raw /metrics | grep flowcontrol`.",
-        "It is, if `apiserver_flowcontrol_rejected_requests_total` or `apiserver_flowcontrol_current_inqueue_requests` rises.",
-        "If a proxy answers instead, check the proxy.",
+        "Check whether the API server on {node} is overloaded: `kubectl -s https://{address}:{port} get --raw \
+         /metrics | grep flowcontrol`.",
+        "Look for an increase in `apiserver_flowcontrol_rejected_requests_total` or \
+         `apiserver_flowcontrol_current_inqueue_requests`, which indicates overload.",
+        "If the error comes from a proxy in front of the API server, check the proxy.",
     ],
     kubeadm_steps: &[],
     component: Component::Apiserver,

@@ -7,9 +7,11 @@ use crate::observation::{ProbeKind, SCHEDULER};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "scheduler-crash-looping",
-    description: "kube-scheduler on this node was started at least three times within ten minutes, and has not run for two minutes since. While it runs on another node, its work is done there",
-    title: "the scheduler of {node} crashes again and again",
-    next_steps: &["See why: `talosctl -n {address} logs -k kube-system/kube-scheduler-{node}:kube-scheduler`."],
+    description: "kube-scheduler on this node started at least 3 times in 10 minutes and has not stayed up for 2 \
+                  minutes since. There is no impact while it runs on another node",
+    title: "kube-scheduler on {node} is crash-looping",
+    next_steps: &["Check the kube-scheduler logs on {node}: `talosctl -n {address} logs -k \
+         kube-system/kube-scheduler-{node}:kube-scheduler`."],
     kubeadm_steps: &[],
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,

@@ -11,18 +11,23 @@ use crate::observation::{ProbeKind, SCHEDULER};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "scheduler-down",
-    description: "kube-scheduler has run, or renewed its lease, on no node for a minute. New pods stay Pending. Running pods continue",
-    title: "no scheduler runs",
-    next_steps: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
+    description: "kube-scheduler has not been running, or has not renewed its lease, on any node for 1 minute. New \
+                  pods stay Pending. Running pods are not affected",
+    title: "kube-scheduler is down on all nodes",
+    next_steps: &[
+        "Find the kube-scheduler container ID: `talosctl -n {any} containers -k`. Then check its logs: `talosctl -n \
+         {any} logs -k ID`.",
+    ],
     kubeadm_steps: &[
-        "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
+        "On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. \
+         Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
         KUBELET_LOG,
         END_BACK_OFF,
     ],
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "no scheduler runs"), RuleTag::Intermittent],
+    tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::Intermittent],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
     timing: TIMING,

@@ -13,11 +13,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-slow",
-    description: "the API server is ready, but takes at least 1 s to answer `/readyz` (clears below 500 ms)",
-    title: "the API server of {node} is slow",
+    description: "the API server is ready, but `/readyz` takes 1 s or more (resolves below 500 ms)",
+    title: "the API server on {node} is responding slowly",
     next_steps: &[
-        "If most API servers are slow and etcd is not, they are overloaded. Restart none: slow down or stop their busiest clients first.",
-        "Look for a slow disk or a busy host: `defib check`.",
+        "If most API servers are slow but etcd is not, they are overloaded. Do not restart them; throttle or stop \
+         the busiest clients first.",
+        "Check for a slow disk or an overloaded host: `defib check`.",
     ],
     kubeadm_steps: &[],
     component: Component::Apiserver,
@@ -39,7 +40,7 @@ pub(crate) static RAISED_FROM: Threshold = Threshold {
     min: 0.01,
     max: 60.0,
     constraint: None,
-    source: "SIG Scalability's limit for a request of one object",
+    source: "the SIG Scalability latency SLO for single-object requests",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -50,7 +51,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 60.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "half of the limit that opens it",
+    source: "half of the threshold that opens the finding",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -71,9 +72,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let total = view.nodes().len();
     // One slow API server is a symptom. If most are slow they are overloaded, and a restart makes that worse.
     let is_majority = slow > 1 && slow * 2 > total;
-    let suffix = if is_majority { format!("; {slow} of {total} API servers are slow or hang") } else { String::new() };
+    let suffix =
+        if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };
     RuleVerdict::raised(format!(
-        "/readyz takes {} (limit {}){suffix}",
+        "/readyz latency is {} (threshold {}){suffix}",
         HumanDuration(facts.latency),
         HumanDuration(limit)
     ))

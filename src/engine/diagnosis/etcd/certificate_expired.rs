@@ -6,22 +6,25 @@ use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsServer};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
-use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-certificate-expired",
-    description: "the certificates of most etcd members, or etcd's CA, have expired. API servers cannot open new connections to etcd",
-    title: "the certificates of etcd have expired",
+    description: "the etcd CA has expired, or the certificates of most etcd members have expired. API servers cannot \
+                  open new connections to etcd",
+    title: "the etcd certificates have expired",
     next_steps: &[
-        "If etcd's CA has expired, reboot nothing: replace the CA first (`cluster.etcd.ca` in Talos).",
-        "If only the members' certificates have expired, reboot one node at a time: `talosctl -n {any} reboot`.",
-        "Do not restore a snapshot: the data is not lost.",
+        "If the etcd CA has expired, do not reboot any node. Replace the CA first (`cluster.etcd.ca` in the Talos \
+         machine configuration).",
+        "If only the member certificates have expired, reboot one node at a time: `talosctl -n {any} reboot`.",
+        "Do not restore from a snapshot; no data was lost.",
     ],
     kubeadm_steps: &[
-        "If etcd's CA has expired, restart nothing: replace the CA first (`/etc/kubernetes/pki/etcd/ca.crt`).",
-        "If not, run `kubeadm certs renew all` on every control-plane node, then restart etcd on all of them: `crictl stop $(crictl ps -q --name '^etcd$')`.",
-        "Do not restore a snapshot: the data is not lost.",
+        "If the etcd CA has expired, do not restart anything. Replace the CA first \
+         (`/etc/kubernetes/pki/etcd/ca.crt`).",
+        "Otherwise, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: \
+         `crictl stop $(crictl ps -q --name '^etcd$')`.",
+        "Do not restore from a snapshot; no data was lost.",
     ],
     component: Component::EtcdCerts,
     failure_mode: FailureMode::Invalid,
@@ -35,12 +38,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    if let Some(ago) = servers::ETCD.ca_expired_for(view) {
-        return RuleVerdict::raised(format!("etcd's CA expired {} ago", HumanDuration(ago)));
+    if let Some(when) = servers::ETCD.describe_ca_expiry(view) {
+        return RuleVerdict::raised(format!("the etcd CA expired {when}"));
     }
     let expired = servers::ETCD.nodes_with_expired_cert(view);
     if expired.len() > view.nodes().len() / 2 {
-        return RuleVerdict::raised(format!("etcd's certificates have expired on {}", expired.join(", ")));
+        return RuleVerdict::raised(format!(
+            "the etcd certificate has expired on {}",
+            servers::ETCD.list_expired(view)
+        ));
     }
     if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) {
         return RuleVerdict::Clear;
@@ -54,10 +60,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let invalid = with_peer_certificate(false);
     if invalid.len() > half && servers::detect_wrong_clock(view).is_none() {
         let nodes = invalid.join(", ");
-        return RuleVerdict::raised(format!("the certificates of etcd's peer port have expired on {nodes}"));
+        return RuleVerdict::raised(format!("the etcd peer certificate has expired on {nodes}"));
     }
     if with_peer_certificate(true).len() > half && expired.is_empty() {
         return RuleVerdict::Clear;
     }
-    RuleVerdict::Unknown(reason!("defib sees the certificates of too few members").into())
+    RuleVerdict::Unknown(reason!("defib can check the certificates of too few etcd members").into())
 }

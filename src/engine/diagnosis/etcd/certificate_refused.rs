@@ -14,14 +14,16 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-certificate-refused",
-    description: "etcd on this node shows a certificate that has expired or comes from an unknown CA, and the API server on the same node fails at etcd",
-    title: "the API server of {node} does not accept the certificate of its etcd",
+    description: "etcd on this node presents a certificate that has expired or is signed by an unknown CA, and the \
+                  API server on the same node fails its etcd readiness check",
+    title: "the API server on {node} rejects the local etcd certificate",
     next_steps: &[
-        "Compare `cluster.etcd.ca` in the configuration of {node} with that of the other nodes, and correct it.",
-        "Talos issues new certificates when the node restarts: `talosctl -n {address} reboot`.",
+        "Make sure that `cluster.etcd.ca` in {node}'s machine configuration matches the other nodes.",
+        "Reboot {node} so that Talos issues new certificates: `talosctl -n {address} reboot`.",
     ],
     kubeadm_steps: &[
-        "If its CA is unknown, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a node that works.",
+        "If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a \
+         healthy node to {node}.",
         RENEW_NODE_CERTS,
         RESTART_CONTROL_PLANE,
     ],
@@ -45,7 +47,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         return RuleVerdict::Clear;
     }
     match servers::ETCD.tls_fault(view, node) {
-        _ if servers::ETCD.has_expired(view, node) => RuleVerdict::raised("it has expired".to_owned()),
+        _ if servers::ETCD.has_expired(view, node) => {
+            RuleVerdict::raised(format!("the etcd certificate expired{}", servers::ETCD.expiry_suffix(view, node)))
+        }
         Some((TlsFault::UnknownAuthority(_) | TlsFault::NotYetValid(_), detail)) => {
             RuleVerdict::raised(detail.to_owned())
         }

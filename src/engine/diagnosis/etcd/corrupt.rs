@@ -13,17 +13,19 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-corrupt",
-    description: "the data of etcd's members differs (alarm CORRUPT). Nothing can be written until an operator replaces the corrupt member. Running pods continue",
-    title: "etcd found corrupt data",
+    description: "etcd detected inconsistent data between members (CORRUPT alarm). All writes fail until an operator \
+                  replaces the corrupt member. Running pods are not affected",
+    title: "etcd detected data corruption (CORRUPT)",
     next_steps: &[
         "Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.",
-        "Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. It needs a talosconfig with the role os:admin.",
+        "Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This \
+         requires a talosconfig with the os:admin role.",
     ],
-    kubeadm_steps: &["Save the data of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_MEMBER],
+    kubeadm_steps: &["Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_MEMBER],
     component: Component::EtcdData,
     failure_mode: FailureMode::Invalid,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd found corrupt data")],
+    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd detected data corruption")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     timing: DebounceTiming::from_millis(0, 1_000),
@@ -33,8 +35,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     match view.alarm("CORRUPT") {
-        Some(members) => RuleVerdict::raised(format!("the CORRUPT alarm names {members}")),
+        Some(members) => RuleVerdict::raised(format!("the CORRUPT alarm is active for {members}")),
         None if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
-        None => RuleVerdict::Unknown(reason!("no member of etcd answers").into()),
+        None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
     }
 }

@@ -13,17 +13,19 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-even-voters",
-    description: "an even number of voters tolerates no more failures than one voter less",
+    description: "etcd has an even number of voting members, which tolerates no more failures than a cluster with \
+                  one member fewer",
     title: "etcd has an even number of members",
     next_steps: &[
-        "See the members: `talosctl -n {any} etcd members`.",
-        "If the machine of one is gone, remove it: `talosctl -n {any} etcd remove-member ID`.",
-        "Otherwise add a control-plane node.",
+        "List the etcd members: `talosctl -n {any} etcd members`.",
+        "If a member's node no longer exists, remove that member: `talosctl -n {any} etcd remove-member ID`.",
+        "Otherwise, add a control plane node.",
     ],
     kubeadm_steps: &[
         ETCDCTL,
-        "See the members: `etcdctl member list`. If the machine of one is gone and all others answer, remove it: `etcdctl member remove ID`.",
-        "Otherwise add a control-plane node.",
+        "List the etcd members: `etcdctl member list`. If a member's node no longer exists and all other members \
+         respond, remove that member: `etcdctl member remove ID`.",
+        "Otherwise, add a control plane node.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Standalone,
@@ -49,7 +51,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if voters == 0 {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::EtcdMembers,
-            reason!("etcd lists no voter"),
+            reason!("the etcd member list has no voting members"),
         ));
     }
     if voters % 2 == 1 {
@@ -57,5 +59,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     }
     let failures = voters / 2 - 1;
     let plural = if failures == 1 { "" } else { "s" };
-    RuleVerdict::raised(format!("{voters} voters tolerate {failures} failure{plural}, the same as {}", voters - 1))
+    RuleVerdict::raised(format!(
+        "{voters} voting members tolerate {failures} failure{plural}, the same as a {}-member cluster",
+        voters - 1
+    ))
 }

@@ -14,12 +14,16 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-fragmented",
-    description: "less than half of a member's database file of over 100 MiB is in use (clears from 60 %)",
-    title: "more than half of etcd's database file on {node} is empty",
-    next_steps: &["Defragment it at a quiet time, one node after the other: `talosctl -n {address} etcd defrag`."],
+    description: "the member's database file is larger than 100 MiB and less than 50% of it is in use (resolves at \
+                  60%)",
+    title: "the etcd database on {node} is fragmented",
+    next_steps: &[
+        "Defragment etcd on {node} during off-peak hours, one node at a time: `talosctl -n {address} etcd defrag`.",
+    ],
     kubeadm_steps: &[
         ETCDCTL,
-        "At a quiet time, on one node after the other, the leader last: `etcdctl defrag --command-timeout 120s`.",
+        "Defragment etcd during off-peak hours, one node at a time and the leader last: `etcdctl defrag \
+         --command-timeout 120s`.",
     ],
     component: Component::EtcdData,
     failure_mode: FailureMode::Standalone,
@@ -40,7 +44,7 @@ pub(crate) static IN_USE_BELOW: Threshold = Threshold {
     min: 1.0,
     max: 99.0,
     constraint: None,
-    source: "etcd's mixin, etcdDatabaseHighFragmentationRatio",
+    source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
@@ -51,7 +55,7 @@ pub(crate) static CLEAR_FROM: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtLeast(&IN_USE_BELOW)),
-    source: "a fifth more than the limit that opens it",
+    source: "one fifth above the threshold that opens the finding",
 };
 
 pub(crate) static SIZE_MIN: Threshold = Threshold {
@@ -62,7 +66,7 @@ pub(crate) static SIZE_MIN: Threshold = Threshold {
     min: 1.0,
     max: 100_000.0,
     constraint: None,
-    source: "etcd's mixin, etcdDatabaseHighFragmentationRatio: 100 MiB",
+    source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio uses 100 MiB",
 };
 
 const MIB: u64 = 1024 * 1024;
@@ -83,5 +87,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     if percent >= view.threshold_count(if was_open { &CLEAR_FROM } else { &IN_USE_BELOW }) {
         return RuleVerdict::Clear;
     }
-    RuleVerdict::raised(format!("{} MiB of {} MiB in use, {percent} %", used / MIB, size / MIB))
+    RuleVerdict::raised(format!(
+        "only {} MiB of the {} MiB database file is in use ({percent}%)",
+        used / MIB,
+        size / MIB
+    ))
 }

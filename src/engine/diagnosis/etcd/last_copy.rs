@@ -11,11 +11,12 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-last-copy",
-    description: "the cluster is configured with several nodes, and etcd lists only one voter. If that node's disk is lost, the cluster's data is lost",
+    description: "several nodes are configured, but etcd has only one voting member. If that node's disk fails, all \
+                  cluster data is lost",
     title: "etcd has only one copy of its data left",
     next_steps: &[
-        "Save the data now: `defib snapshot`. Do not reboot, reset or delete the node that has it.",
-        "If a controller removes the members, pause it. Then add control-plane nodes until there are three.",
+        "Take a snapshot now: `defib snapshot`. Do not reboot, reset or delete the last member's node.",
+        "If a controller is removing members, pause it. Then add control plane nodes until there are three.",
     ],
     kubeadm_steps: &[],
     component: Component::EtcdRedundancy,
@@ -38,9 +39,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
     let mut lists = serving.filter_map(|node| Some((node, view.get::<EtcdMembers>(node).ok()?)));
     let has_single_voter = |list: &EtcdMembers| list.members.iter().filter(|member| !member.learner).count() == 1;
     match (lists.next(), nodes) {
-        (Some((node, list)), [_, _, ..]) if has_single_voter(list) && lists.next().is_none() => {
-            RuleVerdict::raised(format!("etcd on {node} lists 1 voter; {} nodes are configured", nodes.len()))
-        }
+        (Some((node, list)), [_, _, ..]) if has_single_voter(list) && lists.next().is_none() => RuleVerdict::raised(
+            format!("etcd on {node} lists only 1 voting member, but {} nodes are configured", nodes.len()),
+        ),
         (None, [first, ..]) if was_open => RuleVerdict::Unknown(view.unknown_reason(first, kind)),
         _ => RuleVerdict::Clear,
     }

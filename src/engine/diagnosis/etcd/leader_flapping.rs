@@ -16,9 +16,10 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-leader-flapping",
-    description: "at least 4 leader elections within 15 minutes (clears below 2). Each one stops all writes for a second or more",
-    title: "etcd changes its leader again and again",
-    next_steps: &["Look for slow disks and busy hosts: `defib check`."],
+    description: "etcd had at least 4 leader elections in 15 minutes (resolves below 2). Each election blocks all \
+                  writes for a second or more",
+    title: "etcd has frequent leader changes",
+    next_steps: &["Check for slow disks and overloaded hosts: `defib check`."],
     kubeadm_steps: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Slow,
@@ -39,7 +40,7 @@ pub(crate) static ELECTIONS: Threshold = Threshold {
     min: 1.0,
     max: 64.0,
     constraint: None,
-    source: "etcd's mixin, etcdHighNumberOfLeaderChanges: 4 within 15 minutes",
+    source: "the etcd mixin alert etcdHighNumberOfLeaderChanges fires at 4 in 15 minutes",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -50,7 +51,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 1.0,
     max: 64.0,
     constraint: Some(ThresholdConstraint::AtMost(&ELECTIONS)),
-    source: "half of the limit that opens it",
+    source: "half of the threshold that opens the finding",
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -58,13 +59,14 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
     let limit = view.threshold_count(&ELECTIONS);
     let current_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
     if elections >= current_limit {
+        let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(
-            "{elections} elections within {} (limit {limit})",
+            "{elections} leader election{plural} in the last {} (threshold {limit})",
             HumanDuration(ELECTION_WINDOW)
         ));
     }
     if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) {
         return RuleVerdict::Clear;
     }
-    RuleVerdict::Unknown(reason!("no member of etcd answers").into())
+    RuleVerdict::Unknown(reason!("no etcd member is responding").into())
 }

@@ -14,16 +14,20 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-learner-stuck",
-    description: "a member has been a learner for ten minutes. It has no vote and does not help quorum",
-    title: "{node} joined etcd, but never became a voter",
+    description: "an etcd member has been a learner for 10 minutes. A learner does not vote or count toward quorum",
+    title: "etcd on {node} is stuck as a learner",
     next_steps: &[
-        "See why: `talosctl -n {address} logs etcd`.",
-        "If it does not catch up, remove it. Find the ID: `talosctl -n {other} etcd members`. Then: `talosctl -n {other} etcd remove-member ID`.",
-        "Then let the node join again: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false` erases its data. If etcd has a partition of its own (Talos 1.14 and newer), write `ETCD,EPHEMERAL`.",
+        "Check the etcd logs on {node}: `talosctl -n {address} logs etcd`.",
+        "If the learner does not catch up, find its member ID: `talosctl -n {other} etcd members`. Then remove the \
+         member: `talosctl -n {other} etcd remove-member ID`.",
+        "Then reset {node} so that it rejoins. This erases the node's data: `talosctl -n {address} reset \
+         --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 \
+         and later), use `ETCD,EPHEMERAL`.",
     ],
     kubeadm_steps: &[
         ETCDCTL,
-        "Let it vote. Find the ID: `etcdctl member list`. Then: `etcdctl member promote ID`.",
+        "Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member \
+         promote ID`.",
         ETCD_LOG,
     ],
     component: Component::EtcdMembership,
@@ -40,19 +44,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     match view.get::<EtcdStatus>(node) {
-        Err(_) if stale_learner_blocks_join(view, node) && !view.one_shot => {
-            RuleVerdict::raised("the others list a learner that does not run, so Talos cannot join etcd".to_owned())
-        }
+        Err(_) if stale_learner_blocks_join(view, node) && !view.one_shot => RuleVerdict::raised(
+            "the member list contains a learner that is not running, so Talos cannot join the node to etcd".to_owned(),
+        ),
         // A learner that has exited has its own finding.
         Err(_) if proven_absent(view, node).is_some() => RuleVerdict::Clear,
         Err(reason) => RuleVerdict::Unknown(reason),
         // A one-shot check cannot tell a new learner from a stuck one.
-        Ok(status) if status.learner && view.one_shot => {
-            RuleVerdict::Unknown(reason!("it is a learner; one look cannot tell for how long").into())
-        }
+        Ok(status) if status.learner && view.one_shot => RuleVerdict::Unknown(
+            reason!("the member is a learner, but a single check cannot tell whether it is stuck").into(),
+        ),
         Ok(status) if status.learner => {
             let behind = leader_index(view).saturating_sub(status.applied_index);
-            RuleVerdict::raised(format!("no vote, {behind} entries behind"))
+            RuleVerdict::raised(format!(
+                "not promoted to a voting member; its raft index is {behind} behind the leader"
+            ))
         }
         Ok(_) => RuleVerdict::Clear,
     }

@@ -18,14 +18,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-cut-off",
-    description: "this member answers defib but takes no part in quorum, while etcd works through other members. Port 2380 is blocked, or a peer certificate is refused. The API server on this node fails with it",
-    title: "etcd on {node} is cut off from the other members",
+    description: "this member responds to defib but does not participate in quorum, while the rest of the etcd \
+                  cluster is healthy. Port 2380 is blocked or a peer certificate is rejected. The API server on this \
+                  node also fails",
+    title: "etcd on {node} is partitioned from the other members",
     next_steps: &[
-        "Check port 2380 between {node} and the other members, and the peer certificates: `talosctl -n {address} logs etcd`.",
+        "Check connectivity on port 2380 between {node} and the other members, and look for peer certificate errors: \
+         `talosctl -n {address} logs etcd`.",
         OVERLOAD_HINT,
     ],
     kubeadm_steps: &[
-        "Check port 2380 between {node} and the other members, in both directions: `nc -zvw3 {other} 2380`.",
+        "Check connectivity on port 2380 between {node} and the other members, in both directions: `nc -zvw3 {other} \
+         2380`.",
         ETCD_LOG,
         OVERLOAD_HINT,
     ],
@@ -42,8 +46,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// Large reads can keep a member so busy that it looks the same (Obmondo/KubeAid 249).
-const OVERLOAD_HINT: &str =
-    "If its log says \"apply request took too long\", it is too busy instead. The log names the requests.";
+const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long\", the member is overloaded rather \
+    than partitioned. The logs identify the slow requests.";
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
@@ -51,8 +55,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::Clear;
     }
     let symptom = match voter_state(view, node) {
-        EtcdVoterState::NoLeader(term) => format!("no leader in term {term}"),
-        EtcdVoterState::ReadsTimeOut => "reads through it time out".to_owned(),
+        EtcdVoterState::NoLeader(term) => format!("the member has no leader in term {term}"),
+        EtcdVoterState::ReadsTimeOut => "reads from this member time out".to_owned(),
         EtcdVoterState::Unknown(reason) => return RuleVerdict::Unknown(reason),
         // Each has a finding of its own.
         EtcdVoterState::Serving
@@ -63,10 +67,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let serving: Vec<&str> =
         view.nodes().iter().filter(|peer| view.is_etcd_serving(peer)).map(NodeName::as_str).collect();
     match serving.as_slice() {
-        [] if was_open => RuleVerdict::Unknown(reason!("etcd does not work through another member either").into()),
+        [] if was_open => RuleVerdict::Unknown(reason!("no other etcd member is serving requests either").into()),
         [] => RuleVerdict::Clear,
         serving => RuleVerdict::raised(format!(
-            "{symptom}, while etcd works through {}: {} of {} voters, quorum needs {}",
+            "{symptom}, while etcd is healthy on {} ({} of {} voting members; quorum requires {})",
             serving.join(", "),
             serving.len(),
             view.voter_count(),

@@ -13,11 +13,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-down",
-    description: "Talos reports that etcd does not run on this node. Or, without Talos, etcd's port refuses defib and the API server on the same node fails at etcd, or is gone too, or the other members receive nothing from this one. etcd works on while a majority of its members runs",
-    title: "etcd on {node} does not run",
+    description: "Talos reports that etcd is not running on this node. Without Talos, the etcd port refuses \
+                  connections and a second signal confirms it (the local API server fails its etcd check or is also \
+                  down, or the other members receive no traffic from this member). etcd stays available while a \
+                  majority of its members are running",
+    title: "etcd on {node} is not running",
     next_steps: &[
-        "If it does not start again within a minute, see why: `talosctl -n {address} logs etcd`.",
-        "If the log names no cause, and the other members work, reboot the node: `talosctl -n {address} reboot`.",
+        "If etcd on {node} does not restart within a minute, check its logs: `talosctl -n {address} logs etcd`.",
+        "If the logs show no cause and the other members are healthy, reboot {node}: `talosctl -n {address} reboot`.",
     ],
     kubeadm_steps: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
     component: Component::EtcdMember,
@@ -42,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         && !etcd.is_running()
     {
         let message = if etcd.last_event.is_empty() { String::new() } else { format!(" ({})", etcd.last_event) };
-        return RuleVerdict::raised(format!("Talos reports etcd as {}{message}", etcd.state_name))
+        return RuleVerdict::raised(format!("Talos reports the etcd service as {}{message}", etcd.state_name))
             .with_self_explained(!etcd.has_failed());
     }
     if let Some(reason) = inferred_absent(view, node) {
@@ -51,15 +54,15 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     match lookup.failure() {
         // A restarting member replays its log before it listens.
         Some(failure) if failure.proves_process_down() && was_open => {
-            RuleVerdict::raised("etcd's port is still closed".to_owned())
+            RuleVerdict::raised("the etcd port is still closed".to_owned())
         }
         Some(failure) if failure.proves_process_down() => RuleVerdict::Unknown(port_refused_reason(view, node)),
         // A process that is just dying resets its connections. If the member was down before, it still is.
-        Some(ProbeFailure::Reset) if was_open => RuleVerdict::raised("etcd resets its connections".to_owned()),
+        Some(ProbeFailure::Reset) if was_open => RuleVerdict::raised("etcd is resetting connections".to_owned()),
         // Without a credential, an open port is the only sign of recovery.
         _ if was_open && lookup.is_listening() => RuleVerdict::Clear,
         Some(failure) if failure.is_unresponsive() && lookup.is_via_talos() && service.is_none() => {
-            RuleVerdict::Unknown(reason!("Talos gets no answer from etcd, which may be stopped or hang").into())
+            RuleVerdict::Unknown(reason!("etcd is not responding to Talos and may be stopped or hung").into())
         }
         Some(failure) if failure.is_unresponsive() => RuleVerdict::Clear,
         _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::EtcdStatus)),

@@ -15,15 +15,17 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-hung",
-    description: "etcd on this node has answered since it started. Now it accepts connections but does not answer. Often its disk hangs, or it gets no CPU time",
-    title: "etcd on {node} runs, but does not answer",
+    description: "etcd on this node was responding earlier. It still accepts connections but no longer responds. \
+                  Common causes are hung disk I/O and CPU starvation",
+    title: "etcd on {node} is unresponsive",
     next_steps: &[
-        "Look for disk errors: `talosctl -n {address} dmesg`. If there are none, reboot the node: `talosctl -n {address} reboot`. Its data stays.",
-        "If etcd hangs again, check its disk.",
+        "Check {node} for disk errors: `talosctl -n {address} dmesg`. If there are none, reboot the node: `talosctl \
+         -n {address} reboot`. A reboot preserves the etcd data.",
+        "If etcd hangs again, check the disk on {node}.",
     ],
     kubeadm_steps: &[
-        "Restart it on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",
-        "If it hangs again, check its disk: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
+        "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",
+        "If etcd hangs again, check the disk on {node}: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
         ETCD_LOG,
     ],
     component: Component::EtcdMember,
@@ -46,7 +48,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Some(_) if proven_absent(view, node).is_some() || is_waiting(view, node) => RuleVerdict::Clear,
         Some(failure) if failure.is_unresponsive() && lookup.is_via_talos() => assess_via_talos(view, node),
         Some(failure) if failure.is_unresponsive() => {
-            RuleVerdict::raised(format!("connects, but does not answer: {failure}"))
+            RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
         }
         Some(failure) if failure.proves_process_down() => RuleVerdict::Clear,
         None if lookup.facts().is_some() => RuleVerdict::Clear,
@@ -62,8 +64,8 @@ fn assess_via_talos(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
     match view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
         Some(etcd) if !etcd.is_running() => RuleVerdict::Clear,
         Some(_) if listed_since => {
-            RuleVerdict::raised("Talos reports etcd as running, but gets no answer from it".to_owned())
+            RuleVerdict::raised("Talos reports the etcd service as running but gets no response from it".to_owned())
         }
-        _ => RuleVerdict::Unknown(reason!("Talos gets no answer from etcd, which may be stopped or hang").into()),
+        _ => RuleVerdict::Unknown(reason!("etcd is not responding to Talos and may be stopped or hung").into()),
     }
 }

@@ -12,13 +12,16 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-removed",
-    description: "etcd works through other nodes and lists no member for this node, whose machine answers and whose etcd does not",
-    title: "{node} is no longer a member of etcd",
+    description: "the etcd cluster is healthy on other nodes, but this node is not in its member list. The node is \
+                  reachable, but its etcd is not responding",
+    title: "{node} is no longer an etcd member",
     next_steps: &[
-        "If a tool manages this cluster, see why it removed the member. Then erase the old data and join again: `defib recover --playbook replace-removed-member --node {node}`. It needs a talosconfig with the role os:admin.",
+        "If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on {node} \
+         and rejoin: `defib recover --playbook replace-removed-member --node {node}`. This requires a talosconfig \
+         with the os:admin role.",
     ],
     kubeadm_steps: &[
-        "Its data is out of date, and the other members do not need it. See who removed it.",
+        "Find out why the member was removed. The etcd data on {node} is stale, and the other members do not need it.",
         REPLACE_MEMBER,
     ],
     component: Component::EtcdMember,
@@ -58,7 +61,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         |member: &EtcdMember| peers().find(|candidate| view.store.membership.member_id(candidate) == Some(member.id));
     match list.members.iter().map(|member| node_of(member).map(String::as_str)).collect::<Option<Vec<_>>>() {
         Some(listed) if !listed.is_empty() => {
-            RuleVerdict::raised(format!("etcd on {peer} lists only {}", listed.join(", ")))
+            RuleVerdict::raised(format!("the member list on {peer} contains only {}", listed.join(", ")))
         }
         _ => RuleVerdict::Clear,
     }

@@ -14,14 +14,17 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-waiting",
-    description: "etcd on this node accepts connections, and defib knows of no answer since it started. It loads its database, or waits for a leader",
-    title: "etcd on {node} still starts, or waits for the other members",
+    description: "etcd on this node accepts connections, but defib has seen no response since it started. It is \
+                  loading its database or waiting for a leader",
+    title: "etcd on {node} is still starting or waiting for its peers",
     next_steps: &[
-        "Wait, and do not restart {node}: etcd would begin anew. A large database can take 15 minutes.",
-        "See how far it is: `talosctl -n {address} logs etcd --tail 50`.",
+        "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
+         have to start over.",
+        "Check the startup progress on {node}: `talosctl -n {address} logs etcd --tail 50`.",
     ],
     kubeadm_steps: &[
-        "Wait, and do not restart {node}: etcd would begin anew. A large database can take 15 minutes.",
+        "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
+         have to start over.",
         ETCD_LOG,
     ],
     component: Component::EtcdMembership,
@@ -40,7 +43,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
     match lookup.failure() {
         _ if is_waiting(view, node) => {
-            RuleVerdict::raised("it runs, and no answer since its start is known".to_owned())
+            RuleVerdict::raised("etcd is running, but defib has seen no response since it started".to_owned())
         }
         Some(failure)
             if failure.is_unresponsive() || failure.proves_process_down() || proven_absent(view, node).is_some() =>

@@ -17,16 +17,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-members-disagree",
-    description: "members report different cluster IDs, different member lists, or two leaders in one term",
-    title: "etcd's members disagree about their cluster",
+    description: "etcd members report different cluster IDs, different member lists or two leaders in the same term",
+    title: "etcd members disagree about the cluster state (possible split brain)",
     next_steps: &[
-        "Run `talosctl -n {addresses} etcd status`. The side with quorum and the highest raft term and index is current.",
-        "Change nothing before you know which side that is.",
+        "Compare the members: `talosctl -n {addresses} etcd status`. The group with quorum and the highest raft term \
+         and index has the current data.",
+        "Do not change anything until you know which group has the current data.",
     ],
     kubeadm_steps: &[
         ETCDCTL,
-        "On each node: `etcdctl endpoint status -w table`. The side with a leader and more than half of the members is current.",
-        "Change nothing before you know which side that is.",
+        "Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority \
+         of the members has the current data.",
+        "Do not change anything until you know which group has the current data.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Invalid,
@@ -54,11 +56,14 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         }
     }
     if clusters.len() > 1 {
-        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{} in {id:x}", nodes.join(", "))).collect();
-        return RuleVerdict::raised(format!("different cluster IDs: {}", groups.join("; ")));
+        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{id:x} on {}", nodes.join(", "))).collect();
+        return RuleVerdict::raised(format!("the cluster IDs differ ({})", groups.join("; ")));
     }
     if let Some((term, term_leaders)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
-        return RuleVerdict::raised(format!("{} leaders in term {term}", term_leaders.len()));
+        return RuleVerdict::raised(format!(
+            "the members report {} different leaders in term {term}",
+            term_leaders.len()
+        ));
     }
     let mut lists: BTreeMap<Vec<u64>, Vec<&str>> = BTreeMap::new();
     for node in view.nodes() {
@@ -70,11 +75,11 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     }
     if lists.len() > 1 {
         let groups: Vec<_> =
-            lists.iter().map(|(ids, nodes)| format!("{} list {}", nodes.join(", "), ids.len())).collect();
-        return RuleVerdict::raised(format!("different member lists: {}", groups.join("; ")));
+            lists.iter().map(|(ids, nodes)| format!("{} on {}", ids.len(), nodes.join(", "))).collect();
+        return RuleVerdict::raised(format!("the member lists differ (the member count is {})", groups.join("; ")));
     }
     if statuses.is_empty() {
-        RuleVerdict::Unknown(reason!("no member of etcd answers").into())
+        RuleVerdict::Unknown(reason!("no etcd member is responding").into())
     } else {
         RuleVerdict::Clear
     }

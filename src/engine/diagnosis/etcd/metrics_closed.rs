@@ -12,15 +12,19 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-metrics-closed",
-    description: "etcd answers, but its metrics have not for a minute. defib cannot see slow disks, late heartbeats or a full database",
-    title: "etcd's metrics on {node} cannot be read",
+    description: "etcd is responding, but its metrics endpoint has been unavailable for 1 minute. defib cannot \
+                  detect slow disks, late heartbeats or a nearly full database",
+    title: "defib cannot scrape etcd metrics on {node}",
     next_steps: &[
-        "Talos 1.14 and newer: set `etcd-metrics: https://:2383` in defib.yaml.",
-        "Up to 1.13: set `cluster.etcd.extraArgs.listen-metrics-urls: http://0.0.0.0:2381` in Talos, and `etcd-metrics: http://:2381` in defib.yaml.",
+        "On Talos 1.14 and later, set `etcd-metrics: https://:2383` in defib.yaml.",
+        "On Talos 1.13 and earlier, set `cluster.etcd.extraArgs.listen-metrics-urls: http://0.0.0.0:2381` in the \
+         machine configuration and `etcd-metrics: http://:2381` in defib.yaml.",
     ],
     kubeadm_steps: &[
-        "In `/etc/kubernetes/manifests/etcd.yaml` on {node}: `--listen-metrics-urls=http://127.0.0.1:2381,http://{address}:2381`. Let only defib's host reach that port.",
-        "In defib.yaml: `etcd-metrics: http://:2381`. defib puts each node's address before the port.",
+        "Set this flag in `/etc/kubernetes/manifests/etcd.yaml` on {node}: \
+         `--listen-metrics-urls=http://127.0.0.1:2381,http://{address}:2381`. Allow access to that port only from \
+         defib's host.",
+        "Add this line to defib.yaml: `etcd-metrics: http://:2381`. defib fills in each node's address.",
     ],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Standalone,
@@ -45,5 +49,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if let Err(reason) = view.get::<EtcdStatus>(node) {
         return RuleVerdict::Unknown(reason);
     }
-    RuleVerdict::raised(format!("etcd answers, its metrics do not: {failure}"))
+    RuleVerdict::raised(format!("etcd is responding, but the metrics request failed ({failure})"))
 }

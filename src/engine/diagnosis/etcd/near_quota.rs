@@ -15,17 +15,20 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-near-quota",
-    description: "the database of this member uses at least 90 % of its size limit (clears below 85 %). At the limit nothing can be written",
-    title: "the database of etcd on {node} is nearly full",
+    description: "the member's database uses at least 90% of its space quota (resolves below 85%). When the quota is \
+                  exceeded, etcd rejects all writes",
+    title: "the etcd database on {node} is close to its space quota",
     next_steps: &[
-        "Compare DB SIZE with IN USE: `talosctl -n {address} etcd status`.",
-        "If IN USE is much smaller, defragment: `talosctl -n {address} etcd defrag`.",
-        "If both are close, delete objects, or raise `quota-backend-bytes` (`cluster.etcd.extraArgs` in Talos).",
+        "Compare DB SIZE with IN USE on {node}: `talosctl -n {address} etcd status`.",
+        "If IN USE is much smaller, defragment etcd on {node}: `talosctl -n {address} etcd defrag`.",
+        "If the two are similar, delete unneeded objects or raise `quota-backend-bytes` (under \
+         `cluster.etcd.extraArgs` in Talos).",
     ],
     kubeadm_steps: &[
         ETCDCTL,
-        "Defragment it: `etcdctl defrag --command-timeout 120s`.",
-        "If that does not help, delete objects, or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.",
+        "Defragment etcd on {node}: `etcdctl defrag --command-timeout 120s`.",
+        "If that does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in \
+         `/etc/kubernetes/manifests/etcd.yaml`.",
     ],
     component: Component::EtcdData,
     failure_mode: FailureMode::SymptomOnly,
@@ -46,7 +49,7 @@ pub(crate) static RAISED_FROM: Threshold = Threshold {
     min: 1.0,
     max: 100.0,
     constraint: None,
-    source: "etcd's mixin, etcdDatabaseQuotaLowSpace, is critical at 95 %",
+    source: "the etcd mixin alert etcdDatabaseQuotaLowSpace is critical at 95%",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -57,7 +60,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 0.0,
     max: 100.0,
     constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "a twentieth less than the limit that opens it",
+    source: "5 percentage points below the threshold that opens the finding",
 };
 
 const MIB: f64 = 1024.0 * 1024.0;
@@ -73,7 +76,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         _ => {
             return RuleVerdict::Unknown(UnknownReason::MissingData(
                 ProbeKind::EtcdMetrics,
-                reason!("etcd reports no size or no size limit"),
+                reason!("etcd does not report its database size or space quota"),
             ));
         }
     };
@@ -86,7 +89,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let size = size / MIB;
     let quota = quota / MIB;
     let fsync = view.etcd_window(node).ok().and_then(|window| window.fsync(0.99));
-    RuleVerdict::raised(format!("{size:.0} MiB of {quota:.0} MiB, {percent:.0} % (limit {limit:.0} %)"))
-        // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
-        .with_minor(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_FROM)))
+    RuleVerdict::raised(format!(
+        "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, threshold {limit:.0}%)"
+    ))
+    // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
+    .with_minor(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_FROM)))
 }

@@ -11,15 +11,16 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-no-leader",
-    description: "no member of etcd that answers has a leader. Nothing can be written. Running pods continue",
+    description: "all responding etcd members report that they have no leader. All writes fail. Running pods are not \
+                  affected",
     title: "etcd has no leader",
     next_steps: &[
-        "See which members answer: `defib check`.",
-        "Check that the members reach each other on port 2380: `talosctl -n {any} logs etcd`.",
+        "Check which etcd members are responding: `defib check`.",
+        "Check the etcd logs for peer connection errors on port 2380: `talosctl -n {any} logs etcd`.",
     ],
     kubeadm_steps: &[
-        "See which members answer: `defib check`.",
-        "Check that the members reach each other on port 2380: `nc -zvw3 {other} 2380`.",
+        "Check which etcd members are responding: `defib check`.",
+        "Check that the members can reach each other on port 2380: `nc -zvw3 {other} 2380`.",
     ],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
@@ -39,7 +40,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let responding = voters().count();
     let unknown_reason = || voter_state::unknown_quorum_reason(view);
     if responding == 0 {
-        return RuleVerdict::Unknown(unknown_reason().unwrap_or_else(|| reason!("no member of etcd answers").into()));
+        return RuleVerdict::Unknown(
+            unknown_reason().unwrap_or_else(|| reason!("no etcd member is responding").into()),
+        );
     }
     if voters().any(|status| status.leader != 0) {
         return RuleVerdict::Clear;
@@ -48,5 +51,5 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         return RuleVerdict::Unknown(reason);
     }
     let term = voters().map(|status| status.term).max().unwrap_or(0);
-    RuleVerdict::raised(format!("no member that answers has a leader; term {term}"))
+    RuleVerdict::raised(format!("all responding members report no leader (raft term {term})"))
 }

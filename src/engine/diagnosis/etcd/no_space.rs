@@ -14,21 +14,27 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-no-space",
-    description: "etcd's database has reached its size limit (alarm NOSPACE). Nothing can be written. Running pods continue",
-    title: "etcd is full and refuses every write",
+    description: "the etcd database exceeded its space quota (NOSPACE alarm). All writes fail. Running pods are not \
+                  affected",
+    title: "etcd exceeded its space quota (NOSPACE)",
     next_steps: &[
-        "Make room. This saves a snapshot, drops old revisions and keeps every object. In any mode, it asks first: `defib recover --playbook reclaim-space`.",
-        "Then count the objects of each type: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for Events, Helm secrets and custom resources.",
+        "Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions \
+         without deleting any objects. It asks for confirmation in every mode.",
+        "Then check the object count per resource: `kubectl get --raw /metrics | grep -E \
+         'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom \
+         resources.",
     ],
     kubeadm_steps: &[
         ETCDCTL,
-        "Drop old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '\"revision\":[0-9]*' | cut -d: -f2)`.",
-        "On each control-plane node: `etcdctl defrag --command-timeout 120s`. Then once: `etcdctl alarm disarm`.",
+        "Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json \
+         | grep -o '\"revision\":[0-9]*' | cut -d: -f2)`.",
+        "Defragment etcd on each control plane node: `etcdctl defrag --command-timeout 120s`. Then clear the alarm \
+         from any one node: `etcdctl alarm disarm`.",
     ],
     component: Component::EtcdData,
     failure_mode: FailureMode::Invalid,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd is full")],
+    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd exceeded its space quota (NOSPACE)")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     timing: DebounceTiming::from_millis(0, 1_000),
@@ -38,8 +44,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     match view.alarm("NOSPACE") {
-        Some(members) => RuleVerdict::raised(format!("the NOSPACE alarm names {members}")),
+        Some(members) => RuleVerdict::raised(format!("the NOSPACE alarm is active for {members}")),
         None if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
-        None => RuleVerdict::Unknown(reason!("no member of etcd answers").into()),
+        None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
     }
 }

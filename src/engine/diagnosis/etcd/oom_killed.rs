@@ -13,11 +13,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-oom-killed",
-    description: "the kernel or Talos killed etcd within the last 10 minutes, because memory ran out. It closes earlier when the machine has more memory",
+    description: "the kernel or Talos OOM-killed etcd in the last 10 minutes. The finding resolves earlier if the \
+                  node gets more memory",
     title: "etcd on {node} was OOM-killed",
     next_steps: &[
         ADD_MEMORY_STEP,
-        "If etcd grows at every start, take back the last change of its settings, such as its compaction.",
+        "If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to \
+         the compaction settings).",
     ],
     kubeadm_steps: &[],
     component: Component::EtcdMemory,
@@ -39,5 +41,5 @@ pub(crate) static WITHIN: Threshold = Threshold {
     min: 60.0,
     max: 86_400.0,
     constraint: None,
-    source: "as for the API server",
+    source: "same as for the API server",
 };

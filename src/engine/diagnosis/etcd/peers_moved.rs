@@ -14,11 +14,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-peers-moved",
-    description: "etcd has never worked at the addresses in defib.yaml, and its member list has other addresses for every member that answers. The nodes have moved to another network",
-    title: "etcd's members look for each other at addresses that the nodes do not have",
+    description: "etcd has never been healthy at the addresses in defib.yaml, and the member list has a different \
+                  peer address for every responding member. The nodes have moved to another network",
+    title: "the etcd peer URLs no longer match the node addresses",
     next_steps: &[
-        "Give each machine its old address again, also as a second address. etcd then recovers by itself. Do not restore a snapshot: nothing is lost.",
-        "Then move one node at a time.",
+        "Restore each node's previous IP address (a secondary address is enough). etcd then recovers automatically. \
+         Do not restore from a snapshot; no data was lost.",
+        "Then change the addresses one node at a time.",
     ],
     kubeadm_steps: &[],
     component: Component::EtcdPeers,
@@ -43,7 +45,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         moves.push(description);
     }
     if moves.is_empty() {
-        return RuleVerdict::Unknown(reason!("no member of etcd lists the others").into());
+        return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     }
     if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader != 0)) {
         return RuleVerdict::Clear;
@@ -60,7 +62,7 @@ fn describe_move(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) ->
     if known {
         return None;
     }
-    listed.first().map(|listed| format!("{node} is at {current}, and listed at {listed}"))
+    listed.first().map(|listed| format!("{node} has the address {current}, but the member list has {listed}"))
 }
 
 fn parse_url_ip(url: &str) -> Option<IpAddr> {

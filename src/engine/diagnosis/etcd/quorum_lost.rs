@@ -16,17 +16,17 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-quorum-lost",
-    description: "too few members of etcd work. Nothing can be written. Running pods continue",
-    title: "etcd has no quorum",
+    description: "too few etcd members are healthy to form a quorum. All writes fail. Running pods are not affected",
+    title: "etcd has lost quorum",
     next_steps: &[
-        "See which members are missing: `defib check`. Start their machines, or repair their network.",
-        "If all members run, look for what slows them down: a busy CPU, or a slow disk.",
+        "Check which etcd members are down: `defib check`. Start those nodes or restore their network connectivity.",
+        "If all members are running, check for CPU starvation or slow disks.",
     ],
     kubeadm_steps: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd has no quorum"), RuleTag::Intermittent],
+    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd has lost quorum"), RuleTag::Intermittent],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     timing: DebounceTiming::from_millis(1_000, 0),
@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
         Some(_) if was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum() => RuleVerdict::Clear,
         Some(reason) => RuleVerdict::Unknown(reason),
         None if responding > 0 => RuleVerdict::raised(describe_missing(view, responding)),
-        None => RuleVerdict::Unknown(reason!("no member of etcd reports whether it has a leader").into()),
+        None => RuleVerdict::Unknown(reason!("no etcd member has reported its leader status").into()),
     }
 }
 
@@ -58,9 +58,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
 fn describe_missing(view: &ClusterView<'_>, responding: usize) -> String {
     let voters = view.voter_count();
     let quorum = view.quorum();
-    let verb = if responding == 1 { "works" } else { "work" };
+    let verb = if responding == 1 { "is" } else { "are" };
     match quorum.saturating_sub(responding) {
-        0 => format!("{responding} of {voters} members run, but none completes a read"),
-        _ => format!("{responding} of {voters} members {verb}, {quorum} are needed"),
+        0 => format!("{responding} of {voters} members {verb} up, but all reads fail"),
+        _ => format!("{responding} of {voters} members {verb} up; quorum requires {quorum}"),
     }
 }

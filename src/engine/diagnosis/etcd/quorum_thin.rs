@@ -17,10 +17,11 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-quorum-thin",
-    description: "only as many members of etcd work as quorum needs. If one more fails, the Kubernetes API goes down",
-    title: "etcd cannot lose another member",
+    description: "etcd has only the minimum number of healthy members for quorum. If one more member fails, the \
+                  Kubernetes API goes down",
+    title: "etcd has no failure tolerance",
     next_steps: &[
-        "Repair the missing member before you restart any node. `defib explain` shows what is wrong with it.",
+        "Repair the unavailable etcd member before restarting any node. `defib explain` shows why it is unavailable.",
     ],
     kubeadm_steps: &[],
     component: Component::EtcdRedundancy,
@@ -64,10 +65,12 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if serving.len() > quorum {
         RuleVerdict::Clear
     } else if !unknown.is_empty() {
-        RuleVerdict::Unknown(reason!("defib cannot tell whether etcd works on {nodes}", nodes = names(&unknown)).into())
+        RuleVerdict::Unknown(
+            reason!("defib cannot determine whether etcd is healthy on {nodes}", nodes = names(&unknown)).into(),
+        )
     } else if serving.len() == quorum {
         RuleVerdict::raised(format!(
-            "{quorum} of {voters} voters work, quorum needs {quorum}; missing: {}",
+            "{quorum} of {voters} voting members are healthy ({} unavailable); quorum requires {quorum}",
             missing_names().collect::<Vec<_>>().join(", ")
         ))
     } else {

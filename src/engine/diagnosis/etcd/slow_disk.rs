@@ -16,11 +16,14 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-slow-disk",
-    description: "over one minute, p99 WAL fsync is 100 ms or more, or p99 backend commit is 250 ms or more (clears below half). Writes to the cluster are slow, and etcd may lose its leader",
-    title: "the disk of etcd on {node} is slow",
+    description: "over 1 minute, the p99 WAL fsync latency is at least 100 ms or the p99 backend commit latency is \
+                  at least 250 ms (resolves below half of these values). Writes are slow, and etcd may lose its \
+                  leader",
+    title: "etcd on {node} has high disk latency",
     next_steps: &[
-        "Find what else uses that disk, on a hypervisor with `iostat -x 5`. Or move etcd to a faster disk.",
-        "etcd needs a p99 WAL fsync below 10 ms.",
+        "Find other workloads that use {node}'s disk (on a hypervisor, run `iostat -x 5`), or move etcd to a faster \
+         disk.",
+        "Aim for a p99 WAL fsync latency below 10 ms, as etcd requires.",
     ],
     kubeadm_steps: &[],
     component: Component::Wal,
@@ -42,7 +45,7 @@ pub(crate) static FSYNC_FROM: Threshold = Threshold {
     min: 0.001,
     max: 60.0,
     constraint: None,
-    source: "one heartbeat; etcd's FAQ asks for 10 ms, its mixin alerts at 500 ms",
+    source: "one heartbeat interval; the etcd FAQ recommends 10 ms and the etcd mixin alerts at 500 ms",
 };
 
 pub(crate) static COMMIT_FROM: Threshold = Threshold {
@@ -53,7 +56,7 @@ pub(crate) static COMMIT_FROM: Threshold = Threshold {
     min: 0.001,
     max: 60.0,
     constraint: None,
-    source: "etcd's mixin, etcdHighCommitDurations; its FAQ asks for 25 ms",
+    source: "the etcd mixin alert etcdHighCommitDurations; the etcd FAQ recommends 25 ms",
 };
 
 /// At five times the usual limit etcd's mixin alerts, and one more sync costs the leader its election timeout.
@@ -70,24 +73,28 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let fsync = window.fsync(0.99);
     let commit = window.commit(0.99);
     let mut slow: Vec<String> = Vec::new();
-    for (operation, p99, threshold) in [("fsync", fsync, &FSYNC_FROM), ("commit", commit, &COMMIT_FROM)] {
+    for (operation, p99, threshold) in [("WAL fsync", fsync, &FSYNC_FROM), ("backend commit", commit, &COMMIT_FROM)] {
         let limit = view.threshold_duration(threshold);
         let current_limit = if was_open { limit / 2 } else { limit };
         if let Some(p99) = p99
             && p99 >= current_limit
         {
-            slow.push(format!("{operation} p99 {} (limit {})", HumanDuration(p99), HumanDuration(limit)));
+            slow.push(format!(
+                "p99 {operation} latency is {} (threshold {})",
+                HumanDuration(p99),
+                HumanDuration(limit)
+            ));
         }
     }
     if !slow.is_empty() {
         let iowait = match view.store.windows.iowait_percent(node) {
             Some(percent) if percent >= MIN_IOWAIT_PERCENT => {
-                format!("; the machine waits for its disks {percent:.0} % of the time")
+                format!("; iowait is {percent:.0}%")
             }
             _ => String::new(),
         };
         let longest = fsync.max(commit).unwrap_or_default();
-        RuleVerdict::raised(format!("{}, over {}{}", slow.join(", "), HumanDuration(window.length), iowait))
+        RuleVerdict::raised(format!("{} over the last {}{}", slow.join(" and "), HumanDuration(window.length), iowait))
             // A write is counted when it ends.
             .with_onset_age(view.lookup_node(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
             .with_severe(fsync >= Some(view.threshold_duration(&FSYNC_FROM) * SEVERE_FACTOR))
@@ -95,7 +102,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     } else if fsync.is_none() && commit.is_none() {
         RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::EtcdMetrics,
-            reason!("etcd wrote nothing in {window}", window = window.length),
+            reason!("etcd had no disk writes in the last {window}", window = window.length),
         ))
     } else {
         RuleVerdict::Clear

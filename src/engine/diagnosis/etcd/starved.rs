@@ -16,10 +16,11 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-starved",
-    description: "the etcd leader sent at least 5 heartbeats late in one minute, and no message to the other members failed. The network is fine, so CPU or disk is too slow",
-    title: "etcd on {node} gets too little CPU or disk time",
-    next_steps: &["Find what uses the CPU or the disk of {node} and of its host, and limit it."],
-    kubeadm_steps: &["Find what uses the CPU or the disk of {node} and of its host: `top`, `iostat -x 1 5`."],
+    description: "the etcd leader sent at least 5 heartbeats late in 1 minute, with no peer send failures. This \
+                  points to a slow CPU or disk rather than the network",
+    title: "etcd on {node} is starved of CPU or disk I/O",
+    next_steps: &["Find and limit the workloads with high CPU or disk usage on {node} and its host."],
+    kubeadm_steps: &["Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5`."],
     component: Component::Wal,
     failure_mode: FailureMode::Slow,
     class: Severity::Risk,
@@ -39,7 +40,7 @@ pub(crate) static LATE_HEARTBEATS: Threshold = Threshold {
     min: 1.0,
     max: 10_000.0,
     constraint: None,
-    source: "incident A; over a minute, while no message to a peer fails",
+    source: "based on incident A; counted over 1 minute with no peer send failures",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -51,7 +52,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let (Some(late), Some(failed)) = (window.late_heartbeats(), window.peer_failures()) else {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::EtcdMetrics,
-            reason!("etcd reports no heartbeat or peer metrics"),
+            reason!("etcd does not report heartbeat or peer metrics"),
         ));
     };
     let limit = view.threshold(&LATE_HEARTBEATS);
@@ -59,8 +60,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     if late < current_limit || failed > 0.0 {
         return RuleVerdict::Clear;
     }
+    let plural = if late == 1.0 { "" } else { "s" };
     RuleVerdict::raised(format!(
-        "{late} heartbeats late in {} (limit {limit}), no message failed",
+        "{late} late heartbeat{plural} in the last {} (threshold {limit}), with no peer send failures",
         HumanDuration(window.length)
     ))
     .with_leader_fault(true)

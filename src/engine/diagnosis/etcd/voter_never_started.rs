@@ -13,17 +13,22 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-voter-never-started",
-    description: "etcd lists a voter without a name for a minute. It counts for quorum, and has no data",
-    title: "etcd waits for a voter that was added and never started",
+    description: "the etcd member list has contained an unstarted voting member (one without a name) for 1 minute. \
+                  It counts toward quorum but has no data",
+    title: "an etcd voting member was added but never started",
     next_steps: &[
-        "If a node is joining, check that it has this address, and that the members reach its port 2380.",
-        "If not, remove the voter while etcd has quorum: `talosctl -n {any} etcd remove-member ID`.",
-        "Without quorum, restore etcd from the member that works. Nothing is lost: the new voter has no data.",
+        "If a node is joining, check that its address matches the new member's peer URL and that the other members \
+         can reach it on port 2380.",
+        "Otherwise, remove the unstarted member while etcd still has quorum: `talosctl -n {any} etcd remove-member \
+         ID`.",
+        "If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.",
     ],
     kubeadm_steps: &[
         ETCDCTL,
-        "Start etcd at that address. Or remove the voter while etcd has quorum: `etcdctl member remove ID`.",
-        "If etcd had only one member before, start that one once with `--force-new-cluster`. Nothing is lost: the new voter has no data.",
+        "Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member \
+         remove ID`.",
+        "If etcd previously had a single member, start that member once with `--force-new-cluster`. No data is lost \
+         because the new member has none.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Invalid,
@@ -39,10 +44,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let Some(list) = view.nodes().iter().find_map(|node| view.get::<EtcdMembers>(node).ok()) else {
-        return RuleVerdict::Unknown(reason!("no member of etcd lists the others").into());
+        return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     };
     match list.members.iter().find(|member| member.name.is_empty() && !member.learner) {
-        Some(member) => RuleVerdict::raised(format!("member {:x} at {}", member.id, member.peer_urls.join(", "))),
+        Some(member) => RuleVerdict::raised(format!(
+            "member {:x} is unstarted (peer URL {})",
+            member.id,
+            member.peer_urls.join(", ")
+        )),
         None => RuleVerdict::Clear,
     }
 }

@@ -78,7 +78,7 @@ pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterS
         // The machine responds but this port does not, so something on the path drops the traffic.
         Some(ProbeFailure::Unreachable | ProbeFailure::Timeout(_)) if machine_responds(view, node) => {
             EtcdVoterState::Unknown(
-                reason!("{why}, but the machine answers", why = view.unknown_reason(node, status_probe)).into(),
+                reason!("{why}, but the node is reachable", why = view.unknown_reason(node, status_probe)).into(),
             )
         }
         Some(ProbeFailure::Unreachable | ProbeFailure::Timeout(_)) => EtcdVoterState::Unresponsive,
@@ -116,7 +116,7 @@ pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<S
     if let Some(etcd) = service
         && !etcd.is_running()
     {
-        return Some(format!("Talos reports etcd as {}", etcd.state_name));
+        return Some(format!("Talos reports the etcd service as {}", etcd.state_name));
     }
     match view.get::<VirtualMachine>(node) {
         Ok(vm) if vm.state.is_off() => Some(format!("{} reports the VM as {}", vm.host, vm.state)),
@@ -131,7 +131,7 @@ pub(crate) fn inferred_absent(view: &ClusterView<'_>, node: &NodeName) -> Option
         return None;
     }
     match absence_seen_by_others(view, node) {
-        None if both_ports_closed(view, node) => Some("its port and its API server's are closed".to_owned()),
+        None if both_ports_closed(view, node) => Some("the etcd and API server ports are both closed".to_owned()),
         evidence => evidence,
     }
 }
@@ -139,15 +139,15 @@ pub(crate) fn inferred_absent(view: &ClusterView<'_>, node: &NodeName) -> Option
 /// Returns evidence from the API server or the peers that a member with a closed port is gone.
 fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check) {
-        return Some("its port is closed, and the API server beside it failed at etcd".to_owned());
+        return Some("the etcd port is closed and the local API server failed its etcd check".to_owned());
     }
     // k3s runs etcd and the API server in one process, so both exit together.
     let leaderless = |peer| view.get::<EtcdStatus>(peer).is_ok_and(|status| status.leader == 0);
     if view.lookup_node(node, ProbeKind::Apiserver).is_refused() && view.nodes().iter().any(leaderless) {
-        return Some("its port and its API server's are closed, and the others have no leader".to_owned());
+        return Some("the etcd and API server ports are both closed, and another member reports no leader".to_owned());
     }
     view.leader_without_traffic_from(node)
-        .map(|peer| format!("its port is closed, and etcd on {peer} receives nothing from it"))
+        .map(|peer| format!("the etcd port is closed and etcd on {peer} receives no traffic from this member"))
 }
 
 /// The weakest signal: the API server's port is closed too, and the member has served before or its peers are serving
@@ -179,11 +179,14 @@ pub(crate) fn may_serve_others(view: &ClusterView<'_>, node: &NodeName) -> bool 
 /// Explains why a refused connection leaves the member's state unknown.
 pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownReason {
     match view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
-        Some(_) => reason!("etcd's port refuses defib, but Talos reports etcd as running").into(),
+        Some(_) => reason!("the etcd port refuses connections, but Talos reports the etcd service as running").into(),
         None => {
             let reason = view.unknown_reason(node, ProbeKind::NodeServices);
-            reason!("etcd's port refuses defib, and Talos does not report whether etcd runs ({why})", why = reason)
-                .into()
+            reason!(
+                "the etcd port refuses connections, and the etcd service state is not available from Talos ({why})",
+                why = reason
+            )
+            .into()
         }
     }
 }

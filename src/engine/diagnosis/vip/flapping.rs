@@ -14,9 +14,10 @@ use crate::time::{HumanDuration, MonotonicTime};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-flapping",
-    description: "the VIP moved at least 4 times within 15 minutes (clears below 2). Each move breaks open connections",
-    title: "the virtual address (VIP) moves from node to node",
-    next_steps: &["Look for API servers that come and go: `defib history`."],
+    description: "the VIP moved at least 4 times in 15 minutes (resolves below 2). Each failover drops open \
+                  connections",
+    title: "the VIP is flapping between nodes",
+    next_steps: &["Check for flapping API servers: `defib history`."],
     kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
@@ -37,7 +38,7 @@ pub(crate) static MOVE_LIMIT: Threshold = Threshold {
     min: 1.0,
     max: 32.0,
     constraint: None,
-    source: "as etcd's mixin counts leaders: the address goes with an election",
+    source: "same as the etcd mixin's leader change alert, because the VIP follows a leader election",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -48,7 +49,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 1.0,
     max: 32.0,
     constraint: Some(ThresholdConstraint::AtMost(&MOVE_LIMIT)),
-    source: "half of the limit that opens it",
+    source: "half of the threshold that opens the finding",
 };
 
 pub(crate) static MOVE_WINDOW: Threshold = Threshold {
@@ -59,7 +60,7 @@ pub(crate) static MOVE_WINDOW: Threshold = Threshold {
     min: 60.0,
     max: 21_600.0,
     constraint: None,
-    source: "as etcd's mixin, 15 minutes",
+    source: "the etcd mixin also uses 15 minutes",
 };
 
 /// Returns the times at which the VIP recently moved between nodes.
@@ -75,8 +76,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
     let limit = view.threshold_count(&MOVE_LIMIT);
     let active_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
     if moves as u64 >= active_limit {
+        let plural = if moves == 1 { "" } else { "s" };
         let window = HumanDuration(view.threshold_duration(&MOVE_WINDOW));
-        return RuleVerdict::raised(format!("{moves} moves within {window} (limit {limit})"));
+        return RuleVerdict::raised(format!("{moves} VIP failover{plural} in the last {window} (threshold {limit})"));
     }
     super::clear_if_holder_known(view)
 }

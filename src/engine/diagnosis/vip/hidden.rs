@@ -14,11 +14,13 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-hidden",
-    description: "defib reaches neither the VIP nor the node that holds it, but the other members of etcd hear that node. The network between defib and the node is broken. Others may still reach the API",
-    title: "defib does not reach the virtual address (VIP), although its node works",
+    description: "defib cannot reach the VIP or the node that holds it, but the other etcd members still receive \
+                  traffic from that node. The network path between defib and the node is down. Other clients may \
+                  still reach the Kubernetes API",
+    title: "defib cannot reach the VIP, although the node that holds it is up",
     next_steps: &[
-        "See whether others reach it, from another machine: `kubectl -s https://{vip}:{vip-port} get nodes`.",
-        "Check the network and the firewall between defib's host and that node.",
+        "From another host, check whether the VIP is reachable: `kubectl -s https://{vip}:{vip-port} get nodes`.",
+        "Check the network and firewall rules between defib's host and the node that holds the VIP.",
     ],
     kubeadm_steps: &[],
     component: Component::Vip,
@@ -37,7 +39,7 @@ const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let Some((holder, peer)) = find_holder_and_witness(view) else { return RuleVerdict::Clear };
-    RuleVerdict::raised(format!("{holder} holds it, and etcd on {peer} hears {holder}"))
+    RuleVerdict::raised(format!("{holder} holds the VIP, and etcd on {peer} still receives traffic from {holder}"))
 }
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.

@@ -11,18 +11,21 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "load-balancer-down",
-    description: "the control plane endpoint is a load balancer, or a DNS name with several addresses. It does not answer, or forwards to an API server that is not ready, while an API server is ready at its own address",
-    title: "the load balancer in front of the API servers does not work",
+    description: "the control plane endpoint (a load balancer or a DNS name with several addresses) is not \
+                  responding or forwards to an API server that is not ready, while at least one API server is ready \
+                  at its node address",
+    title: "the control plane load balancer is failing",
     next_steps: &[
         USE_NODE_ADDRESS,
-        "Check the load balancer and its backends. With HAProxy and keepalived, on each of their hosts: `systemctl status haproxy keepalived`.",
-        "Check that the endpoint, {vip}, still points to it.",
+        "Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host: \
+         `systemctl status haproxy keepalived`.",
+        "Check that the control plane endpoint ({vip}) still points to the load balancer.",
     ],
     kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Invalid,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "its load balancer does not work"), RuleTag::BypassVip],
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the load balancer is failing"), RuleTag::BypassVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     timing: DebounceTiming::from_millis(1_000, 1_000),
@@ -50,10 +53,15 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
     let fault = match (probe.facts(), probe.failure()) {
         (Some(ProbeData::Vip(vip)), _) if !vip.ready && view.nodes().iter().all(is_settled) => {
-            "it forwards to an API server that is not ready".to_owned()
+            "the load balancer forwards to an API server that is not ready".to_owned()
         }
         (_, Some(failure)) if is_lost => failure.to_string(),
         _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::Clear, RuleVerdict::Unknown),
     };
-    RuleVerdict::raised(format!("{fault}, while {} of {} API servers are ready", ready().count(), view.nodes().len()))
+    let verb = if ready().count() == 1 { "is" } else { "are" };
+    RuleVerdict::raised(format!(
+        "{fault}, although {} of {} API servers {verb} ready",
+        ready().count(),
+        view.nodes().len()
+    ))
 }

@@ -10,17 +10,19 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-lost",
-    description: "no API server answers at the VIP. Whoever uses this address cannot reach the API",
-    title: "the API cannot be reached at the virtual address (VIP)",
+    description: "no API server responds at the VIP. Clients that use the VIP cannot reach the Kubernetes API",
+    title: "the Kubernetes API is unreachable at the VIP",
     next_steps: &[
         USE_NODE_ADDRESS,
-        "See which node holds the address: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
-        "If one does, check its network. If none does, see why: `talosctl -n {addresses} logs controller-runtime`, or the log of kube-vip.",
+        "Check which node holds the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
+        "If a node holds the VIP, check that node's network. Otherwise, check the Talos logs: `talosctl -n \
+         {addresses} logs controller-runtime`. If you use kube-vip, check its logs instead.",
     ],
     kubeadm_steps: &[
         USE_NODE_ADDRESS,
         FIND_VIP_HOLDER,
-        "If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
+        "If no node holds the VIP, check the kube-vip or keepalived logs: `crictl logs --tail 50 $(crictl ps -l -q \
+         --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unresponsive,
@@ -50,11 +52,12 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         }
         Some(ProbeFailure::Timeout(TimeoutStage::Connect)) if is_port_filtered(view) => {
             let reason = reason!(
-                "the API server's port times out on every node, although nodes answer on other ports: a firewall may drop defib's traffic"
+                "the API server port times out on every node while other ports respond, so a firewall may be \
+                 dropping defib's traffic"
             );
             RuleVerdict::Unknown(reason.into())
         }
-        Some(failure) => RuleVerdict::raised(format!("no answer: {failure}")),
+        Some(failure) => RuleVerdict::raised(format!("the request to the VIP failed ({failure})")),
         None => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
     }
 }

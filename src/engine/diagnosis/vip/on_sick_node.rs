@@ -14,22 +14,25 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-on-sick-node",
-    description: "the API server behind the VIP is not ready, while another node's is",
-    title: "the virtual address (VIP) leads to a node whose API server is not ready",
+    description: "the API server behind the VIP is not ready, while the API server on another node is ready",
+    title: "the VIP is on a node whose API server is not ready",
     next_steps: &[
         USE_NODE_ADDRESS,
-        "Talos VIP: restart the kubelet on the node that holds it: `talosctl -n {holder} service kubelet restart`.",
-        "kube-vip: restart its container there. Find the ID: `talosctl -n {holder} containers -k`. Then: `talosctl -n {holder} restart -k ID`.",
+        "If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n {holder} service \
+         kubelet restart`.",
+        "If you use kube-vip, find its container ID on that node: `talosctl -n {holder} containers -k`. Then restart \
+         the container: `talosctl -n {holder} restart -k ID`.",
     ],
     kubeadm_steps: &[
         USE_NODE_ADDRESS,
         FIND_VIP_HOLDER,
-        "Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.",
+        "On that node, force a VIP failover: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or \
+         `systemctl stop keepalived`. Start keepalived again once the node's API server is ready.",
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "it leads to an API server that is not ready")],
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the VIP is on a node whose API server is not ready")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::MachineIdentity],
     timing: DebounceTiming::from_millis(3_000, 1_000),
@@ -46,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
         return match (view.closed_vip_holder(), view.nodes().iter().find(is_ready)) {
             (Some(holder), Some(ready_node)) if !is_ready(&holder) => RuleVerdict::raised(format!(
-                "{holder} holds it, and its API server does not run; {ready_node} is ready"
+                "{holder} holds the VIP, but its API server is not running; {ready_node} is ready"
             )),
             _ => RuleVerdict::Clear,
         };
@@ -61,11 +64,11 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let ready: Vec<_> = view.nodes().iter().filter(|node| view.is_apiserver_ready(node)).collect();
     match (ready.as_slice(), view.store.windows.vip_holder()) {
         ([], _) => RuleVerdict::Clear,
-        ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => {
-            RuleVerdict::raised(format!("{holder} holds it and is not ready; {ready_node} is"))
-        }
+        ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => RuleVerdict::raised(format!(
+            "{holder} holds the VIP, but its API server is not ready; {ready_node} is ready"
+        )),
         ([ready_node, ..], None) => {
-            RuleVerdict::raised(format!("the node that holds it is not ready; {ready_node} is"))
+            RuleVerdict::raised(format!("the API server behind the VIP is not ready; {ready_node} is ready"))
         }
         // The node's API server became ready between the two probes.
         (_, Some(_)) => RuleVerdict::Clear,

@@ -11,14 +11,20 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-refuses",
-    description: "what answers at the VIP returns an error for `/readyz`, such as 429, 503 or 504",
-    title: "the virtual address (VIP) answers, but refuses requests",
-    next_steps: &[USE_NODE_ADDRESS, "See whether the API servers are overloaded, or check the proxy at that address."],
+    description: "the server behind the VIP responds to `/readyz` with an error such as 429, 503 or 504",
+    title: "the server behind the VIP is rejecting requests",
+    next_steps: &[
+        USE_NODE_ADDRESS,
+        "Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.",
+    ],
     kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
     class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "what answers there refuses requests"), RuleTag::BypassVip],
+    tags: &[
+        RuleTag::Outage(OutageImpact::VipUnusable, "the server behind the VIP is rejecting requests"),
+        RuleTag::BypassVip,
+    ],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip],
     timing: DebounceTiming::from_millis(30_000, 5_000),

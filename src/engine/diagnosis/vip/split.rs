@@ -18,16 +18,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-split",
-    description: "new connections to the VIP reach different nodes in turn: at least 4 changes in 30 s (clears below 2)",
-    title: "several nodes answer at the virtual address (VIP)",
+    description: "new connections to the VIP alternate between nodes, with at least 4 switches in 30 s (resolves \
+                  below 2)",
+    title: "more than one node holds the VIP (split brain)",
     next_steps: &[
-        "Find the nodes that hold it: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
-        "Check that they reach etcd and each other's API servers.",
+        "Check which nodes hold the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
+        "Check that those nodes can reach etcd and each other's API servers.",
     ],
     kubeadm_steps: &[
         FIND_VIP_HOLDER,
-        "keepalived: check that VRRP passes between them: `tcpdump -ni any proto 112`.",
-        "kube-vip: `kubectl -n kube-system get lease plndr-cp-lock` names the right node. Remove the address from the other.",
+        "If you use keepalived, check that VRRP traffic passes between the nodes: `tcpdump -ni any proto 112`.",
+        "If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the \
+         VIP from the other node.",
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Invalid,
@@ -48,7 +50,7 @@ pub(crate) static CHANGE_LIMIT: Threshold = Threshold {
     min: 2.0,
     max: 64.0,
     constraint: None,
-    source: "a move and its return are two",
+    source: "a failover and a failback count as two switches",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
@@ -59,7 +61,7 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     min: 1.0,
     max: 64.0,
     constraint: Some(ThresholdConstraint::AtMost(&CHANGE_LIMIT)),
-    source: "half of the limit that opens it",
+    source: "half of the threshold that opens the finding",
 };
 
 pub(crate) static CHANGE_WINDOW: Threshold = Threshold {
@@ -70,7 +72,7 @@ pub(crate) static CHANGE_WINDOW: Threshold = Threshold {
     min: 5.0,
     max: 3_600.0,
     constraint: None,
-    source: "as many looks as tell a pattern, one a second",
+    source: "long enough to show a pattern at one probe per second",
 };
 
 fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -84,7 +86,11 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
     let limit = view.threshold_count(if was_open { &CLEAR_BELOW } else { &CHANGE_LIMIT });
     if changes as u64 >= limit && holders.len() > nodes.len() {
         let nodes = Vec::from_iter(nodes).join(" and ");
-        return RuleVerdict::raised(format!("{nodes} answer in turn, {changes} changes in {}", HumanDuration(window)));
+        let plural = if changes == 1 { "" } else { "es" };
+        return RuleVerdict::raised(format!(
+            "connections alternate between {nodes} ({changes} switch{plural} in the last {})",
+            HumanDuration(window)
+        ));
     }
     super::clear_if_holder_known(view)
 }
