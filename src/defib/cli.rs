@@ -49,35 +49,31 @@ const CONFIG_ENV_VAR: &str = "DEFIB_CONFIG";
 /// Reading the configuration and its files takes milliseconds. After this time a message says what is being read.
 const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Watches Kubernetes control planes from outside, names the cause of an outage, and gets the API back.
+/// Monitors Kubernetes control planes from outside, finds the root cause of an outage and restores the API.
 #[derive(Debug, Parser)]
 #[command(
     name = "defib",
     version,
-    about,
     max_term_width = 80,
-    after_help = "In an outage:\n  \
-        defib top         what is wrong, why, and what to do, live\n  \
-        defib check       the same once, if no daemon runs\n  \
-        defib recover     a plan of repair; defib asks before it acts\n\n\
-        Without a cluster:\n  \
-        defib rehearse    a real outage, played on a model in ten seconds\n\n\
-        Flags and examples of one command: defib help COMMAND\n\n\
-        Exit codes:\n  \
-        0  healthy, at risk, recovered or done\n  \
-        1  outage, or an action that did not help\n  \
-        2  wrong use or configuration\n  \
-        3  blocked by a safety check\n  \
-        4  unknown\n  \
-        5  degraded\n\
-        With several clusters the most serious code counts, in the order 2, 1, 3, 4, 5, 0."
+    after_help = "During an outage:\n  \
+                  defib top         Show the problem, root cause and next steps, live\n  \
+                  defib check       Run the same diagnosis once, without a daemon\n  \
+                  defib recover     Show a repair plan and run it after confirmation\n\nWithout a cluster:\n  \
+                  defib rehearse    Simulate a real outage in ten seconds\n\nUse \"defib help COMMAND\" for more \
+                  information about a command.\n\nExit codes:\n  \
+                  0  healthy, at risk, recovered or done\n  \
+                  1  outage, or an action did not fix the problem\n  \
+                  2  usage or configuration error\n  \
+                  3  blocked by a safety check\n  \
+                  4  unknown\n  \
+                  5  degraded\nWith multiple clusters, the most severe code wins (in order 2, 1, 3, 4, 5, 0)."
 )]
 struct CliArgs {
-    /// The configuration; else the one in DEFIB_CONFIG, else ./defib.yaml, else /etc/defib/defib.yaml
+    /// Path to the configuration file (default: DEFIB_CONFIG, then ./defib.yaml, then /etc/defib/defib.yaml)
     #[arg(short, long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// When to use colour; auto: on a terminal, as NO_COLOR and CLICOLOR_FORCE allow
+    /// When to use color; auto uses it on a terminal and respects NO_COLOR and CLICOLOR_FORCE
     #[arg(long, global = true, value_name = "WHEN", value_enum, default_value_t)]
     color: output::ColorChoice,
 
@@ -87,106 +83,113 @@ struct CliArgs {
 
 #[derive(Debug, Subcommand)]
 enum CliCommand {
-    /// Look at every cluster once: what is wrong, and why
+    /// Check all clusters once and show problems and root causes
     ///
-    /// It changes nothing, on the clusters or here, needs no daemon, and takes at most about 5 seconds. If Proxmox
-    /// refuses a token, it takes some seconds more.
+    /// This command is read-only and does not require the daemon. It takes up to about 5 seconds, or a few seconds more
+    /// if Proxmox rejects a token.
     Check(check::CheckArgs),
-    /// Look at every cluster once: what to improve on a quiet day, with the exact change
+    /// Check all clusters once and recommend specific improvements
     ///
-    /// It changes nothing, like `check`.
+    /// This command is read-only, like `check`.
     Audit(audit::AuditArgs),
-    /// Watch the clusters, keep a journal, and act where the configuration allows it
+    /// Start the daemon, which monitors the clusters, keeps a journal and runs allowed repairs
     ///
-    /// SIGTERM and Ctrl-C stop it within 2 seconds. If Talos restarts a service for defib at that moment, defib waits
-    /// for the end, because Talos would leave the service stopped. A second signal does not wait.
+    /// SIGTERM or Ctrl-C stops the daemon within 2 seconds. If Talos is restarting a service for defib at that moment,
+    /// defib waits for the restart to finish, because Talos would otherwise leave the service stopped. A second signal
+    /// forces an immediate exit.
     ///
-    /// After a change to the configuration, run `defib reload`, or send SIGHUP.
+    /// To apply configuration changes, run `defib reload` or send SIGHUP.
     ///
-    /// If defib cannot write its journal, it only observes, and says so. A file named `pause` in the journal's folder
-    /// pauses it.
+    /// If defib cannot write to its journal, it reports the error and only observes. Creating a file named `pause` in
+    /// the journal directory pauses automatic repairs.
     ///
-    /// What happens goes to stdout, the program's own log to stderr. By default the log has warnings, and how each
-    /// cluster is whenever that changes. DEFIB_LOG sets another level: `warn`, `info`, or `defib=debug`.
+    /// Events go to stdout and logs go to stderr. By default, the log contains warnings and cluster state changes. Set
+    /// DEFIB_LOG to `warn`, `info` or `defib=debug` to change the log level.
     #[command(after_help = "Examples:\n  \
-        defib run\n  \
-        DEFIB_LOG=info defib run --config /etc/defib/defib.yaml\n\n\
-        Exit codes: 0 ended by a signal, 2 misuse or an address that is taken, 3 another defib holds the journal")]
+                      # Start the daemon\n  \
+                      defib run\n\n  \
+                      # Use a specific configuration file and log more detail\n  \
+                      DEFIB_LOG=info defib run --config /etc/defib/defib.yaml\n\nExit codes:\n  \
+                      0  stopped by a signal\n  \
+                      2  usage error, or the listen address is in use\n  \
+                      3  another defib process has locked the journal")]
     Run,
-    /// Show a plan of repair, ask you, act, and check the effect
+    /// Show a repair plan, run it after confirmation and verify the result
     ///
-    /// The plan names the playbook and the node. Playbooks restart a kubelet, an API server or kube-vip, move etcd's
-    /// leader, make room in etcd, or reboot a machine; `defib playbook list` shows them.
+    /// The plan lists the playbook and the node. Playbooks can restart a kubelet, an API server or kube-vip, transfer
+    /// etcd leadership, reclaim etcd space or reboot a node. Run `defib playbook list` to see them all.
     ///
-    /// The daemon does it where one runs; otherwise this process does. Without a terminal it cannot ask: say --yes or
-    /// --dry-run.
+    /// If the daemon is running, it performs the repair; otherwise this command does. Without a terminal, --yes or
+    /// --dry-run is required.
     Recover(recover::RecoverArgs),
-    /// Explain why defib acts or waits: every cause, and what each playbook waits for
+    /// Explain defib's decisions, including all causes and what blocks each playbook
     Explain(explain::ExplainArgs),
-    /// Stop defib from starting anything by itself for a while
+    /// Pause automatic repairs temporarily
     Pause(command::PauseArgs),
-    /// End a pause
+    /// Resume automatic repairs
     Resume(command::ResumeArgs),
-    /// Print a link to the dashboard with which a browser may also act
+    /// Print a dashboard login link that allows actions
     Dashboard(command::DashboardArgs),
-    /// Load the changed configuration into the running daemon
+    /// Reload the configuration of the running daemon
     ///
-    /// defib takes the whole file, or shows every mistake with its line and goes on as it was. Limits, pauses, stops
-    /// and the ages of findings stay. `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` need a
-    /// restart.
+    /// The file is applied as a whole. If it is invalid, defib lists every error with its line number and keeps the
+    /// current configuration. Rate limits, pauses, stops and the age of each finding are preserved. Changes to
+    /// `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` require a restart.
     Reload(command::ReloadArgs),
-    /// Let defib act again after it stopped itself (`explain` shows why), or after its journal was lost
+    /// Let defib act again after it stopped itself (see `explain`) or lost its journal
     Ack(command::AckArgs),
-    /// Start a repair that defib proposed in mode ask
+    /// Approve a repair that defib proposed in mode ask
     Approve(command::ApproveArgs),
-    /// Show an outage on one screen, as the daemon sees it
+    /// Show the current cluster status from the daemon
     Status(status::StatusArgs),
-    /// Show the live screen: cause, steps, nodes and figures
+    /// Show a live view of the root cause, next steps, nodes and metrics
     ///
-    /// It asks the daemon once a second, never a cluster, and changes nothing. 80 columns and 24 rows are enough; a
-    /// larger terminal also gets graphs and events.
+    /// This command is read-only. It queries the daemon once per second and never contacts a cluster. The view fits an
+    /// 80x24 terminal; larger terminals also show graphs and events.
     Top(top::TopArgs),
-    /// Show what was found, decided and done, from the journal
+    /// Show past findings, decisions and actions from the journal
     History(history::HistoryArgs),
-    /// Write a report of an incident, for people who were not there: what happened, why, and what is left to do
+    /// Generate an incident report with the timeline, root cause and action items
     ///
-    /// It is Markdown, and every sentence names the rows of the journal that it rests on. It needs no daemon, and
-    /// changes nothing.
+    /// The report is in Markdown, and each statement cites the journal rows that support it. This command is read-only
+    /// and does not require the daemon.
     Report(report::ReportArgs),
-    /// Show which logs and recordings were kept of an incident
+    /// List the logs and recordings saved for an incident
     Evidence(evidence::EvidenceArgs),
-    /// Show the log lines that a machine has sent to defib, and when the last one came
+    /// Show the logs that nodes have sent to defib
     ///
-    /// It needs `logs` in the configuration, and no daemon. Anybody on the network can send a line.
+    /// This command requires `logs` in the configuration, but not a running daemon. Senders are not authenticated, so
+    /// any host on the network can send log lines.
     Logs(logs::LogsArgs),
-    /// List, show and check playbooks
+    /// List, show and validate playbooks
     Playbook(playbook::PlaybookArgs),
-    /// Check a configuration, or print its schema
+    /// Validate a configuration file or print its schema
     Config(config::ConfigArgs),
-    /// Try whether notifications arrive
+    /// Test notification delivery
     Notify(notify::NotifyArgs),
-    /// Write a first configuration from a talosconfig
+    /// Generate an initial configuration from a talosconfig
     Init(init::InitArgs),
-    /// Make credentials for defib: client certificates, and tokens for Proxmox
+    /// Create client certificates and Proxmox API tokens for defib
     Credentials(credentials::CredentialsArgs),
-    /// Save a snapshot of a cluster's etcd to a file, checked against its own hash
+    /// Save an etcd snapshot to a file and verify its hash
     ///
-    /// It changes nothing on the cluster, asks one member, needs no daemon and no quorum. The file is whole or absent.
+    /// This command reads from a single etcd member and does not change the cluster. It requires neither the daemon nor
+    /// quorum, and it never leaves a partial file.
     Snapshot(snapshot::SnapshotArgs),
-    /// Play an outage on a modelled cluster: no cluster, no root, ten seconds
+    /// Simulate an outage in ten seconds, without a cluster or root access
     ///
-    /// It reaches no cluster, and says on every screen that it is a model. With --notify it reads from defib.yaml who
-    /// gets messages, and nothing else.
+    /// This command never contacts a real cluster, and every screen is marked as a simulation. With --notify, it reads
+    /// only the notification receivers from defib.yaml.
     Rehearse(rehearse::RehearseArgs),
-    /// Play a recorded outage again with other playbooks or limits: what would defib do differently?
+    /// Replay a recorded outage to test different playbooks or limits
     ///
-    /// `defib run` keeps one for each incident, in the folder `recordings` beside the journal. It reads no
-    /// configuration and reaches nobody. It ends at the first action that differs: from there the recorded answers no
-    /// longer fit.
+    /// `defib run` saves a recording of each incident in the `recordings` directory next to the journal. This command
+    /// reads no configuration file and makes no network connections. The replay stops at the first action that differs,
+    /// because the recorded probe results no longer apply after that point.
     Replay(replay::ReplayArgs),
-    /// Print the completions for a shell
+    /// Print a shell completion script
     Completions {
-        /// Which shell.
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
 }
@@ -194,10 +197,10 @@ enum CliCommand {
 /// The format of the output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum OutputFormat {
-    /// For people.
+    /// Human-readable text
     #[default]
     Text,
-    /// For programs: one JSON document.
+    /// A single JSON document
     Json,
 }
 
@@ -231,7 +234,9 @@ fn dispatch(cli: CliArgs) -> CliExit {
         CliCommand::Reload(args) => {
             let exit = with_checked_config(file, |config, _| command::reload(&args, &config));
             if exit == CliExit::UsageError {
-                print_error("defib: nothing was loaded; a daemon that runs goes on as it was");
+                print_error(
+                    "defib: the configuration was not reloaded; a running daemon keeps its current configuration",
+                );
             }
             exit
         }
@@ -298,8 +303,8 @@ fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) 
     };
     let file = shell_quote(file);
     print_error(&format!(
-        "defib: {file} has mistakes. A daemon that runs goes on with what it read before. To see the mistakes: \
-         defib --config {file} config check"
+        "defib: {file} is invalid. A running daemon keeps its current configuration. To see the errors, run: defib \
+         --config {file} config check"
     ));
     command(config, playbooks)
 }
@@ -315,7 +320,8 @@ fn load_config(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
 fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
     let hint = if file == Path::new(DEFAULT_CONFIG) && !file.exists() {
         format!(
-            "; there is no {SYSTEM_CONFIG} either. If defib runs on another host, type this there. Else name a file with --config FILE or {CONFIG_ENV_VAR}, or write one: defib init --help"
+            "; {SYSTEM_CONFIG} does not exist either. If defib runs on another host, run this command there. \
+             Otherwise, specify a file with --config FILE or {CONFIG_ENV_VAR}, or create one (see defib init --help)"
         )
     } else {
         String::new()
@@ -332,7 +338,7 @@ fn warn_if_slow(file: &Path) -> std::sync::mpsc::Sender<()> {
     std::thread::spawn(move || {
         if done.recv_timeout(SLOW_READ_THRESHOLD) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
             print_error(&format!(
-                "defib: still reading {} and the files that it names: does their disk answer?",
+                "defib: still reading {} and the files it refers to; the disk may be unresponsive",
                 file.display()
             ));
         }
@@ -374,7 +380,7 @@ fn self_invocation(config: &Config) -> String {
 }
 
 fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
-    humantime::parse_duration(text).map_err(|_| "it is not a duration such as 30s, 30m or 2h".to_owned())
+    humantime::parse_duration(text).map_err(|_| "expected a duration such as 30s, 30m or 2h".to_owned())
 }
 
 fn shell_quote(path: &Path) -> String {
@@ -390,9 +396,9 @@ fn require_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
         return Ok(());
     }
     print_error(&format!(
-        "defib: no cluster {name} in {}; {}",
+        "defib: cluster {name} not found in {}; {}",
         config.file.display(),
-        suggest_or_list(name, &names, "it has")
+        suggest_or_list(name, &names, "the configured clusters are")
     ));
     Err(CliExit::UsageError)
 }
@@ -428,11 +434,9 @@ fn reject_rehearsal(config: &Config) -> Result<(), CliExit> {
     let file = config.file.display();
     let journal = config.journal_dir.display();
     print_error(&format!(
-        "defib: MODEL: this command is for real clusters, so nothing is done. A rehearsal belongs to\n\
-         {journal}\n\
-         While it runs:  defib --config {file} status\n\
-         Afterwards:     defib --config {file} history\n\
-         To keep it up:  defib rehearse STORY --keep"
+        "defib: SIMULATION: this command needs a real cluster, so nothing was done.\nThe journal in {journal} \
+         belongs to a rehearsal.\nWhile it runs:       defib --config {file} status\nAfterward:           defib \
+         --config {file} history\nTo keep it running:  defib rehearse NAME --keep"
     ));
     Err(CliExit::UsageError)
 }
@@ -447,7 +451,10 @@ fn select_cluster<'a>(requested: Option<&str>, config: &'a Config) -> Result<&'a
         (None, [only]) => Ok(only),
         (None, several) => {
             let names: Vec<_> = several.iter().map(|cluster| cluster.name.as_str()).collect();
-            print_error(&format!("defib: which cluster? name one with --cluster: {}", names.join(", ")));
+            print_error(&format!(
+                "defib: multiple clusters are configured; select one with --cluster ({})",
+                names.join(", ")
+            ));
             Err(CliExit::UsageError)
         }
     }
@@ -459,7 +466,11 @@ fn require_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
     if names.contains(&name) {
         return Ok(());
     }
-    print_error(&format!("defib: no node {name} in {}; {}", cluster.name, suggest_or_list(name, &names, "it has")));
+    print_error(&format!(
+        "defib: node {name} not found in cluster {}; {}",
+        cluster.name,
+        suggest_or_list(name, &names, "its nodes are")
+    ));
     Err(CliExit::UsageError)
 }
 
@@ -467,7 +478,7 @@ fn require_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
 fn report_journal_error(error: &JournalError) -> CliExit {
     match error {
         JournalError::Missing(_) => {
-            print_error(&format!("defib: {error}; has defib run ever started with this configuration?"));
+            print_error(&format!("defib: {error}; `defib run` may never have been started with this configuration"));
             CliExit::Unknown
         }
         JournalError::Lost { .. } => {
@@ -488,7 +499,8 @@ fn init_logging(default_filter: &str) {
         tracing_subscriber::EnvFilter::try_new(if directives.is_empty() { default_filter } else { &directives });
     let filter = filter.unwrap_or_else(|error| {
         print_error(&format!(
-            "defib: DEFIB_LOG {directives:?}: {error}; the default counts. It may be warn, info or defib=debug"
+            "defib: invalid DEFIB_LOG {directives:?} ({error}); using the default. Valid values include warn, info \
+             and defib=debug"
         ));
         tracing_subscriber::EnvFilter::new(default_filter)
     });

@@ -41,7 +41,7 @@ pub fn load_config(
 fn playbook_dir<'a>(draft: &'a defib_config::ParsedConfig<'_>) -> Option<&'a Path> {
     let dir = draft.config.as_ref()?.playbooks_dir.as_deref()?;
     let Err(error) = std::fs::read_dir(dir) else { return Some(dir) };
-    let text = format!("the folder {} cannot be read: {error}", dir.display());
+    let text = format!("cannot read directory {}: {error}", dir.display());
     draft.reader.error(draft.playbooks_position?, text);
     None
 }
@@ -53,11 +53,14 @@ fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook,
     let names = playbooks.iter().map(|playbook| playbook.name.as_str());
     let Some(playbook) = reader.keyword(*position, name, "playbook", find, names) else { return };
     if playbook.is_manual_only() {
-        let text = format!("{name} erases what a machine keeps: it cannot be armed, only asked for (defib recover)");
+        let text = format!(
+            "{name} erases a node's data, so it cannot be allowed to run automatically; run it manually with `defib \
+             recover`"
+        );
         reader.error(*position, text);
     }
     if let Some(reason) = playbook::verify_timeout_error(&playbook.steps, &playbook.verify, thresholds) {
-        reader.error(*position, format!("{name} could never be verified: {reason}"));
+        reader.error(*position, format!("{name} can never pass verification: {reason}"));
     }
 }
 
@@ -164,14 +167,14 @@ fn not_allowed_in_cluster<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbo
     listed_playbooks(cluster, playbooks).filter_map(|(Playbook { name, proof, .. }, not_allowed)| {
         let reason = match not_allowed? {
             NotAllowedReason::NoActToken => {
-                "it has no token that may act on VMs. Set `act` under `hypervisors:`, and `hypervisor` \
-                                 for this cluster"
+                "no API token with write access to VMs is configured. Set `act` under `hypervisors`, and set \
+                 `hypervisor` for this cluster"
                     .to_owned()
             }
-            NotAllowedReason::Superseded(custom) => format!("it steps back for your playbook {}", custom.name),
+            NotAllowedReason::Superseded(custom) => format!("it is superseded by your playbook {}", custom.name),
             NotAllowedReason::Unproven => format!("{proof}; to allow it, move it from `arm` to `arm-unproven`"),
         };
-        Some(format!("defib will not run {name} by itself: {reason}"))
+        Some(format!("defib will not run {name} automatically: {reason}"))
     })
 }
 
@@ -181,8 +184,8 @@ pub fn superseded_warnings(playbooks: &[Playbook]) -> impl Iterator<Item = Strin
         let name = &builtin.name;
         let custom = &playbook::superseded_by(playbooks, builtin)?.name;
         Some(format!(
-            "{custom} and {name} both answer {}, so the shipped {name} steps back: defib never starts it by itself. To \
-             use both, make one the other's `on-failure`",
+            "{custom} and {name} are both triggered by {}, so defib will not run the built-in {name} automatically. \
+             To use both, set one as the other's `on-failure`",
             builtin.trigger.finding.name
         ))
     })
@@ -215,7 +218,7 @@ fn allowlist_correction(cluster: &ClusterConfig, playbooks: &[Playbook]) -> Opti
     let name = &cluster.name;
     let arm = arm.join(", ");
     let unproven = unproven.join(", ");
-    Some(format!("in the cluster {name}, write `arm: [{arm}]` and `arm-unproven: [{unproven}]`"))
+    Some(format!("in cluster {name}, set `arm: [{arm}]` and `arm-unproven: [{unproven}]`"))
 }
 
 /// Describes a configured cluster, without its playbooks.
@@ -283,8 +286,8 @@ mod tests {
     fn arm_allows_only_proven_playbooks() {
         let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, start-kubelet, revive-vip]", &[]);
         assert_eq!(allowed, ["restart-kubelet"]);
-        let unproven = "lab: defib will not run start-kubelet by itself: tested only in simulation, never on a real etcd, kubelet and \
-                        API server; to allow it, move it from `arm` to `arm-unproven`";
+        let unproven = "lab: defib will not run start-kubelet by itself: tested only in simulation, never on a real \
+            etcd, kubelet and API server; to allow it, move it from `arm` to `arm-unproven`";
         assert_eq!(messages[0], unproven);
         assert!(messages[1].starts_with("lab: defib will not run revive-vip by itself: "), "{messages:?}");
         assert_eq!(messages.len(), 2);

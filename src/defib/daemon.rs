@@ -88,37 +88,37 @@ pub enum DaemonError {
     #[error("cannot listen on {address}")]
     Listen { address: std::net::SocketAddr, source: std::io::Error },
     /// The journal belongs to a rehearsal. Its reservations and times are not those of a real cluster.
-    #[error("the journal in {} is a rehearsal's; name another folder", .0.display())]
+    #[error("the journal in {} belongs to a rehearsal; use a different directory", .0.display())]
     RehearsalJournal(PathBuf),
     /// Another recorder for metrics is installed already.
     #[error("cannot install the metrics recorder")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
     /// The API fallback thread did not start.
-    #[error("cannot start the lifelines")]
+    #[error("cannot start the API fallback")]
     ApiFallback(#[source] std::io::Error),
     /// The thread that serves requests did not start.
-    #[error("cannot start the thread that answers")]
+    #[error("cannot start the server thread")]
     ServeThread(#[source] std::io::Error),
     /// The thread that talks to the clusters did not start.
-    #[error("cannot start the thread that asks the clusters")]
+    #[error("cannot start the probe thread")]
     ProbeThread(#[source] std::io::Error),
     /// The dashboard's token cannot be made.
-    #[error("cannot make the dashboard's token")]
+    #[error("cannot generate the dashboard token")]
     Token(#[source] std::io::Error),
     /// The handlers for signals cannot be installed.
-    #[error("cannot hear signals")]
+    #[error("cannot install signal handlers")]
     Signals(#[source] std::io::Error),
     /// `defib recover` needs the socket for its one command.
-    #[error("cannot make the socket {}", path.display())]
+    #[error("cannot create socket {}", path.display())]
     Socket { path: PathBuf, source: std::io::Error },
     /// The thread that sends messages did not start.
-    #[error("cannot start the thread that notifies people")]
+    #[error("cannot start the notification thread")]
     NotifyThread(#[source] std::io::Error),
     /// The thread that receives the machines' logs did not start.
-    #[error("cannot start the thread that receives logs")]
+    #[error("cannot start the log receiver thread")]
     LogsThread(#[source] std::io::Error),
     /// The thread that prints records did not start.
-    #[error("cannot start the thread that prints the story")]
+    #[error("cannot start the output thread")]
     PrinterThread(#[source] std::io::Error),
 }
 
@@ -189,7 +189,7 @@ async fn run_loop(
     let clock = startup.clock;
     let without_journal = startup.journal.as_ref().err().map(|error| format_error_chain(error));
     if let Some(reason) = &without_journal {
-        tracing::error!("observing only, nothing will be started: {reason}");
+        tracing::error!("observing only, so no playbook will run: {reason}");
     }
     let settings = compose::engine_settings(&config, playbooks.clone());
     let is_daemon = listening.is_some();
@@ -327,8 +327,8 @@ async fn run_until_exit(
                 let hub = Arc::clone(&driver.ports.hub);
                 tokio::spawn(async move { hub.reload(reason.to_owned()).await });
             }
-            () = &mut journal_restored => break ("its journal, which can be used again", DaemonExit::JournalChanged),
-            () = journal_replaced.notified(), if is_daemon => break ("its journal, which was taken from under it", DaemonExit::JournalChanged),
+            () = &mut journal_restored => break ("the journal is usable again", DaemonExit::JournalChanged),
+            () = journal_replaced.notified(), if is_daemon => break ("the journal was removed or replaced", DaemonExit::JournalChanged),
             Some(reloaded) = reloads.recv() => config_manager.finish_reload(reloaded, driver, clock),
             Some(ack) = journal_acks.recv() => pending.push_back(ack),
             Some(command) = commands.recv() => pending.push_back(driver.ports.accept_command(command)),

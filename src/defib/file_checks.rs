@@ -58,7 +58,7 @@ pub fn check_config_files(config: &Config) -> Vec<ConfigFileProblem> {
     let to_problem =
         |cluster: &ClusterConfig, purpose: &str, path: &Path, error: &dyn std::error::Error| ConfigFileProblem {
             position: position_or_config_file(config, path),
-            purpose: format!("{purpose} of {}", cluster.name),
+            purpose: format!("{purpose} for cluster {}", cluster.name),
             message: format_error_chain(error),
             observe_only_cluster: None,
             is_warning: false,
@@ -120,7 +120,7 @@ fn check_metrics_listener(config: &Config) -> Option<ConfigFileProblem> {
         path.and_then(|file| find_position(config, &file)).unwrap_or_else(|| config.file.display().to_string());
     Some(ConfigFileProblem {
         position,
-        purpose: "metrics-listen serves nobody".to_owned(),
+        purpose: "metrics-listen cannot serve any client".to_owned(),
         message,
         observe_only_cluster: None,
         is_warning,
@@ -132,12 +132,13 @@ pub(crate) fn check_receiver(config: &Config, receiver: &ReceiverConfig) -> Vec<
     let unusable = |error: SecretError| {
         let hint = match &error {
             SecretError::Read(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
-                ". systemd gives the service root's files only when it starts: `sudo systemctl restart defib`"
+                ". systemd passes root-owned files to the service only at startup, so run `sudo systemctl restart \
+                 defib`"
             }
             _ => "",
         };
         // Do not print the path: an operator may have written the secret URL there instead of a file name.
-        format!("the file cannot be used: {error}{hint}")
+        format!("cannot use the file: {error}{hint}")
     };
     let read_secret = |path: &Path, usage| secret::read_secret(path, usage).map_err(unusable);
     let to_result = |error: Option<SendError>| error.map_or(Ok(()), |error| Err(error.to_string()));
@@ -165,7 +166,9 @@ pub(crate) fn check_receiver(config: &Config, receiver: &ReceiverConfig) -> Vec<
 pub(crate) fn receiver_warnings(config: &Config, receiver: &ReceiverConfig) -> Vec<ConfigFileProblem> {
     let signing_secret = |path: &Path| match secret::read_secret(path, SecretKind::Text) {
         Ok(_) | Err(SecretError::Read(_)) => Ok(()),
-        Err(error) => Err(format!("defib signs with the whole first line of `secret-file`, but {error}")),
+        Err(error) => {
+            Err(format!("defib uses the entire first line of `secret-file` as the signing secret, but {error}"))
+        }
     };
     let proxy = |path: &Path| {
         let error = file::read_first_line(path).ok().and_then(|address| notify::validate_proxy(&address));
@@ -191,7 +194,7 @@ fn check_receiver_file(
     let position = position_or_config_file(config, path);
     Some(ConfigFileProblem {
         position,
-        purpose: format!("notify {}", receiver.name),
+        purpose: format!("receiver {}", receiver.name),
         message,
         observe_only_cluster: None,
         is_warning: false,
@@ -221,7 +224,7 @@ fn check_hypervisor(config: &Config, HypervisorConfig { name, proxmox }: &Hyperv
         let text = match proxmox::authorization_header(token) {
             Err(error) => format_error_chain(&error),
             Ok(_) if private_files::is_world_readable(secret_file) => {
-                format!("every user of this host can read the secret of {id}: run chmod 600 {}", secret_file.display())
+                format!("the secret for {id} is world-readable; run chmod 600 {}", secret_file.display())
             }
             Ok(_) => return None,
         };

@@ -8,3 +8,4 @@ pub mod compose;
 pub mod daemon;
 pub mod driver;
 pub mod file_checks;
+mod wording;

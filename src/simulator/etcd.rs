@@ -58,9 +58,9 @@ impl SimulatedEtcd {
                 self.leader = Some(to.clone());
                 self.term += 1;
                 self.elections += 1;
-                (Duration::from_millis(50), StepOutcome::Done(format!("{to} leads")))
+                (Duration::from_millis(50), StepOutcome::Done(format!("{to} is now the leader")))
             }
-            _ => (Duration::from_millis(5), StepOutcome::Failed(format!("{from} no longer leads"))),
+            _ => (Duration::from_millis(5), StepOutcome::Failed(format!("{from} is no longer the leader"))),
         }
     }
 

@@ -304,16 +304,21 @@ impl ClusterModel {
     pub(super) fn run_vm_operation(&mut self, name: &NodeName, operation: VmOperation) -> (Duration, StepOutcome) {
         let now = self.now;
         let failed = |after_ms, reason: String| (Duration::from_millis(after_ms), StepOutcome::Failed(reason));
-        let Some(hypervisor) = &mut self.hypervisor else { return failed(1, "no hypervisor is modelled".to_owned()) };
-        let Some(host) = hypervisor.host(name).cloned() else { return failed(1, format!("{name} is not known")) };
+        let Some(hypervisor) = &mut self.hypervisor else {
+            return failed(1, "this simulation has no hypervisor".to_owned());
+        };
+        let Some(host) = hypervisor.host(name).cloned() else { return failed(1, format!("unknown node {name}")) };
         let (Some(node), Some(guest)) = (self.nodes.get_mut(name), hypervisor.guests.get_mut(name)) else {
-            return failed(1, format!("{name} is not known"));
+            return failed(1, format!("unknown node {name}"));
         };
         if self.isolated || host.down {
-            return failed(1_000, format!("cannot dial {}: connect-timeout", guest.host));
+            return failed(1_000, format!("cannot connect to {} (connect-timeout)", guest.host));
         }
         if host.api_hung {
-            return (Duration::from_secs(30), StepOutcome::Unknown(format!("{}: response-timeout", guest.host)));
+            return (
+                Duration::from_secs(30),
+                StepOutcome::Unknown(format!("no response from {} (response-timeout)", guest.host)),
+            );
         }
         let result = apply_vm_operation(node, guest, operation, now);
         self.sync_hypervisor();
@@ -411,7 +416,7 @@ fn apply_vm_operation(
     match (operation, node.machine) {
         (VmOperation::Prioritise, _) => {
             let before = std::mem::replace(&mut guest.cpu_units, PRIORITY_CPU_UNITS);
-            done(&format!("cpuunits {before} is {PRIORITY_CPU_UNITS} now; undo: `qm set {id} --cpuunits {before}`"))
+            done(&format!("cpuunits {before} → {PRIORITY_CPU_UNITS}; undo with `qm set {id} --cpuunits {before}`"))
         }
         (VmOperation::Start, MachineState::Off) => {
             guest.stopped_on_purpose = false;

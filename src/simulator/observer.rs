@@ -28,12 +28,12 @@ pub enum ModelEvent {
 impl fmt::Display for ModelEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ModelEvent::Quorum(Some(leader)) => write!(f, "etcd has a quorum again, {leader} leads"),
-            ModelEvent::Quorum(None) => f.write_str("etcd has no leader: nothing can be written"),
-            ModelEvent::Service(Some(holder)) => write!(f, "service is back: {holder} answers ready at the VIP"),
-            ModelEvent::Service(None) => f.write_str("service is lost: nobody answers ready at the VIP"),
+            ModelEvent::Quorum(Some(leader)) => write!(f, "etcd has quorum again; {leader} is the leader"),
+            ModelEvent::Quorum(None) => f.write_str("etcd has no leader, so writes fail"),
+            ModelEvent::Service(Some(holder)) => write!(f, "the API is up at the VIP again, served by {holder}"),
+            ModelEvent::Service(None) => f.write_str("the API is down at the VIP"),
             ModelEvent::BackOff(node, wait) => {
-                write!(f, "{node}'s kubelet waits {} before it starts its API server again", HumanDuration(*wait))
+                write!(f, "the API server on {node} is in CrashLoopBackOff (next restart in {})", HumanDuration(*wait))
             }
         }
     }

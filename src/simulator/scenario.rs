@@ -34,7 +34,7 @@ pub struct ScenarioEvent {
 
 impl fmt::Display for ScenarioEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", if self.injects { "BREAK" } else { "MEND " }, self.text)
+        write!(f, "{} {}", if self.injects { "BREAK" } else { "FIX  " }, self.text)
     }
 }
 
@@ -108,8 +108,8 @@ fn incident_a() -> Scenario {
     Scenario {
         name: "incident-a".to_owned(),
         description:
-            "the workers on an overcommitted host starve its control planes: quorum and VIP are lost, and one machine \
-                freezes (the outage of 2026-02-17)"
+            "worker VMs on an overcommitted host starve the control plane of CPU; etcd loses quorum, the VIP goes \
+             down and one node freezes (based on a real outage on 2026-02-17)"
                 .to_owned(),
         vip_mode: VipMode::KubeVip,
         on_hypervisor: Some(ALL_NODES.len()),
@@ -119,11 +119,11 @@ fn incident_a() -> Scenario {
                 true,
                 FaultKind::HostStarves,
                 ALL_NODES,
-                "the workers on the host take its processors: cp1, cp2 and cp3 get next to nothing",
+                "worker VMs saturate the host's CPU, starving cp1, cp2 and cp3",
             ),
-            event(10, true, FaultKind::VmFrozen, &["cp3"], "cp3 freezes: its kernel answers, nothing else does"),
-            event(420, false, FaultKind::HostStarves, ALL_NODES, "the workers need less; cp3 stays frozen"),
-            event(900, false, FaultKind::VmFrozen, &["cp3"], "the story ends"),
+            event(10, true, FaultKind::VmFrozen, &["cp3"], "cp3 freezes; only its kernel still responds"),
+            event(420, false, FaultKind::HostStarves, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
+            event(900, false, FaultKind::VmFrozen, &["cp3"], "end of the scenario"),
         ],
         recovery_from: 0,
         expected_findings: &["host-starved", "etcd-quorum-lost", "vip-lost"],
@@ -135,17 +135,29 @@ fn incident_b() -> Scenario {
     let small = FaultKind::SmallMachine;
     Scenario {
         name: "incident-b".to_owned(),
-        description: "the kernel kills API servers again and again, because machines of 3 GiB run out of memory. Service flaps until \
-                a person gives them more (the outage of 2025-04-22)"
+        description: "3 GiB nodes run out of memory, so the API servers are repeatedly OOM-killed; the API flaps \
+                      until an operator adds memory (based on a real outage on 2025-04-22)"
             .to_owned(),
         vip_mode: VipMode::KubeVip,
         on_hypervisor: Some(1),
         events: vec![
-            event(0, true, small, ALL_NODES, "a monitoring stack is installed: the API servers grow on machines of 3 GiB"),
-            event(900, false, small, ALL_NODES, "a person gives the machines 5 GiB"),
+            event(
+                0,
+                true,
+                small,
+                ALL_NODES,
+                "a monitoring stack is installed, and the API servers outgrow their 3 \
+                GiB nodes",
+            ),
+            event(900, false, small, ALL_NODES, "an operator resizes the nodes to 5 GiB"),
         ],
         recovery_from: 1,
-        expected_findings: &["machine-memory-short", "apiserver-oom-killed", "apiserver-crash-looping", "nodes-flapping"],
+        expected_findings: &[
+            "machine-memory-short",
+            "apiserver-oom-killed",
+            "apiserver-crash-looping",
+            "nodes-flapping",
+        ],
         preventable: true,
     }
 }
@@ -153,13 +165,15 @@ fn incident_b() -> Scenario {
 fn back_off() -> Scenario {
     Scenario {
         name: "back-off".to_owned(),
-        description: "quorum is lost until the API servers are deep in back-off; the lab's first drill".to_owned(),
+        description:
+            "etcd loses quorum for so long that the API servers are stuck in CrashLoopBackOff (based on a lab drill)"
+                .to_owned(),
         vip_mode: VipMode::KubeVip,
         on_hypervisor: None,
         events: vec![
-            event(0, true, FaultKind::FreezeMachine, &["cp3"], "cp3 is frozen whole: its kernel is silent, too"),
-            event(5, true, FaultKind::HangEtcd, &["cp2"], "cp2's etcd hangs: quorum is lost"),
-            event(345, false, FaultKind::HangEtcd, &["cp2"], "cp2's etcd goes on; cp3 stays frozen"),
+            event(0, true, FaultKind::FreezeMachine, &["cp3"], "cp3 freezes completely, including the kernel"),
+            event(5, true, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 hangs, so quorum is lost"),
+            event(345, false, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 recovers; cp3 stays frozen"),
         ],
         recovery_from: 2,
         expected_findings: &["etcd-quorum-lost", "vip-lost"],
@@ -171,14 +185,14 @@ fn vip_lost() -> Scenario {
     let dead = FaultKind::KillVipAgent;
     Scenario {
         name: "vip-lost".to_owned(),
-        description: "nobody holds the VIP while every API server is ready: kube-vip hangs everywhere, and people are led past it \
-                until one is restarted"
+        description: "kube-vip hangs on every node, so no node holds the VIP although all API servers are ready; \
+                      clients must bypass the VIP until kube-vip is restarted"
             .to_owned(),
         vip_mode: VipMode::KubeVip,
         on_hypervisor: None,
         events: vec![
-            event(0, true, dead, ALL_NODES, "the VIP's agents on cp1, cp2 and cp3 do nothing any more"),
-            event(300, false, dead, ALL_NODES, "the VIP's agents go on, where defib has not restarted them"),
+            event(0, true, dead, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
+            event(300, false, dead, ALL_NODES, "kube-vip recovers on any node where defib has not restarted it"),
         ],
         recovery_from: 0,
         expected_findings: &["vip-lost"],
@@ -220,21 +234,21 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
     let duration_s = fault_duration(kind).as_secs();
     // defib does not reboot a machine whose member leads etcd.
     let (node, role) = match kind {
-        FaultKind::LosePods | FaultKind::HangRuntime => ("cp2", "which leads nothing"),
-        _ => ("cp1", "which holds the VIP and leads etcd"),
+        FaultKind::LosePods | FaultKind::HangRuntime => ("cp2", "an etcd follower"),
+        _ => ("cp1", "the VIP holder and etcd leader"),
     };
     let revealing = kind.revealing_fault().map(|kind| Fault { kind, node: node.to_owned() });
-    let suffix = revealing.as_ref().map_or(String::new(), |fault| format!(", and {}", fault.kind.description()));
-    let mut injection = event(0, true, kind, &[node], &format!("{name} {node}: {}{suffix}", kind.description()));
+    let suffix = revealing.as_ref().map_or(String::new(), |fault| format!("; {}", fault.kind.description()));
+    let mut injection = event(0, true, kind, &[node], &format!("{name} on {node}: {}{suffix}", kind.description()));
     injection.faults.extend(revealing);
     Scenario {
         name: name.to_owned(),
-        description: format!("on {node}, {role}: {}{suffix}", kind.description()),
+        description: format!("{}{suffix} (on {node}, {role})", kind.description()),
         vip_mode: VipMode::KubeVip,
         on_hypervisor: if kind.is_hypervisor_fault() { Some(1) } else { None },
         events: vec![
             injection,
-            event(duration_s, false, kind, &[node], &format!("the rehearsal ends {name} on {node}")),
+            event(duration_s, false, kind, &[node], &format!("the simulation removes the fault {name} from {node}")),
         ],
         recovery_from: 0,
         expected_findings: expected_findings(kind),

@@ -303,7 +303,7 @@ impl SimulatedWorld {
         let node = match self.model.nodes.get_mut(&step.node) {
             Some(node) if node.is_up() && !hidden => node,
             _ => {
-                let reason = format!("cannot dial {}: connect-timeout", step.node);
+                let reason = format!("cannot connect to {} (connect-timeout)", step.node);
                 return (Duration::from_secs(1), StepOutcome::Failed(reason));
             }
         };
@@ -312,14 +312,15 @@ impl SimulatedWorld {
             || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
         match &step.action {
             Action::CollectEvidence => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
-            Action::ReclaimSpace { .. } | Action::MoveLeader { .. } if self.talos_only => {
-                (Duration::ZERO, StepOutcome::Failed("no credential for etcd is configured".to_owned()))
-            }
+            Action::ReclaimSpace { .. } | Action::MoveLeader { .. } if self.talos_only => (
+                Duration::ZERO,
+                StepOutcome::Failed("no etcd credential is configured; add `etcd` to the cluster".to_owned()),
+            ),
             // defib contacts each member directly, with its own etcd credential.
             Action::ReclaimSpace { .. } => self.reclaim_space(),
             Action::MoveLeader { to, .. } => self.model.etcd.move_leader(&step.node, to.as_ref()),
             Action::ReplaceMember { .. } => {
-                let reason = "the model's members lose no data and are never removed";
+                let reason = "simulated etcd members never lose data and cannot be replaced";
                 (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
             }
             _ if rejects_credentials => refused(),
@@ -327,11 +328,11 @@ impl SimulatedWorld {
             Action::RestartService { .. } | Action::StartService { .. } | Action::RestartContainer { .. }
                 if node.faults.runtime_hangs =>
             {
-                (Duration::from_secs(15), StepOutcome::Failed("the container runtime does not answer".to_owned()))
+                (Duration::from_secs(15), StepOutcome::Failed("the container runtime is not responding".to_owned()))
             }
             Action::RestartService { .. } if std::mem::take(&mut self.drop_next_restart) => {
                 node.leave_kubelet_stopped(now);
-                (RESTART_LATENCY / 2, StepOutcome::Unknown("no clear answer: reset".to_owned()))
+                (RESTART_LATENCY / 2, StepOutcome::Unknown("no definite response: connection reset".to_owned()))
             }
             Action::RestartService { service: RestartableService::Kubelet, .. } => {
                 node.restart_kubelet(now);
@@ -349,7 +350,7 @@ impl SimulatedWorld {
             Action::Vm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),
             Action::RebootNode { .. } => {
                 node.reboot(now);
-                (Duration::from_millis(300), StepOutcome::Done("boots".to_owned()))
+                (Duration::from_millis(300), StepOutcome::Done("rebooting".to_owned()))
             }
         }
     }
@@ -358,13 +359,13 @@ impl SimulatedWorld {
     fn reclaim_space(&mut self) -> (Duration, StepOutcome) {
         let unresponsive = |name: &&NodeName| self.model.hidden.contains(*name) || !self.model.etcd.is_serving(name);
         if let Some(name) = self.model.nodes.keys().find(unresponsive) {
-            let reason = format!("{name} does not answer: response-timeout; so far: nothing was changed");
+            let reason = format!("etcd on {name} is not responding (response-timeout); no changes were made");
             return (Duration::from_secs(5), StepOutcome::Failed(reason));
         }
         for node in self.model.nodes.values_mut() {
             node.faults.no_space = false;
         }
-        (Duration::from_secs(20), StepOutcome::Done("compacted, defragmented, disarmed".to_owned()))
+        (Duration::from_secs(20), StepOutcome::Done("compacted, defragmented, disarmed the NOSPACE alarm".to_owned()))
     }
 
     fn enqueue(&mut self, at: MonotonicTime, item: QueuedEvent) {
@@ -386,7 +387,7 @@ fn stop_container(
         RestartableContainer::KubeVip => (node.vip_agent, vip_mode == VipMode::KubeVip),
     };
     if !listed || matches!(process, ProcessState::Exited(_)) {
-        let reason = format!("no container {} runs", container.name());
+        let reason = format!("container {} is not running", container.name());
         return (Duration::from_millis(200), StepOutcome::Failed(reason));
     }
     match container {

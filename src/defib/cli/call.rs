@@ -36,15 +36,15 @@ const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 #[derive(Debug, Error)]
 pub(super) enum DaemonClientError {
     /// No daemon is running, or it has just exited.
-    #[error("no daemon listens on {}", .0.display())]
+    #[error("no daemon is listening on {}", .0.display())]
     NotListening(PathBuf),
     /// This user may not open the socket.
-    #[error("{} is not yours to open: run this with sudo", .0.display())]
+    #[error("permission denied on {}; run this command with sudo", .0.display())]
     PermissionDenied(PathBuf),
     /// Another user's process is listening. Its responses cannot be trusted, so no request is sent.
     #[error(
-        "{} is answered by {user}, who is neither root, nor you, nor shown to own the journal's folder: nothing was asked; \
-         see who may write in that folder, and in the one above it",
+        "refusing to use {} because it is served by {user}, who is not root, the current user or the verified owner \
+         of the journal directory; check who can write to that directory and its parent",
         socket.display()
     )]
     UntrustedPeer {
@@ -54,15 +54,15 @@ pub(super) enum DaemonClientError {
     },
     /// The response is valid JSON but lacks fields that this version needs.
     #[error(
-        "the daemon that runs is of another version than this command. It still watches, and `defib pause` works. \
-         Restart it, as a service with `sudo systemctl restart defib` ({0})"
+        "the running daemon is a different version than this command ({0}). Monitoring and `defib pause` still work. \
+         Restart the daemon, for example with `sudo systemctl restart defib`"
     )]
     VersionMismatch(serde_json::Error),
     /// The daemon refuses the request.
-    #[error("the daemon refuses: {0}")]
+    #[error("the daemon rejected the request: {0}")]
     Refused(String),
     /// The response was missing, late or unreadable.
-    #[error("the daemon behind {} did not answer: {reason}", socket.display())]
+    #[error("no valid response from the daemon at {} ({reason})", socket.display())]
     Failed { socket: PathBuf, reason: String },
 }
 
@@ -137,7 +137,7 @@ impl DaemonClient {
                     });
                 }
                 Err(_) => {
-                    return Err(self.request_failed(format!("nothing came within {} s", RESPONSE_TIMEOUT.as_secs())));
+                    return Err(self.request_failed(format!("timed out after {} s", RESPONSE_TIMEOUT.as_secs())));
                 }
             }
         }
@@ -198,7 +198,7 @@ async fn with_slow_notice<T>(response: impl Future<Output = T>) -> T {
         return result;
     }
     let remaining_secs = RESPONSE_TIMEOUT.saturating_sub(SLOW_NOTICE_DELAY).as_secs();
-    print_error(&format!("defib: the daemon has not answered yet; waiting up to {remaining_secs} s more"));
+    print_error(&format!("defib: the daemon has not responded yet; waiting up to {remaining_secs} s more"));
     response.await
 }
 
@@ -223,9 +223,7 @@ pub(super) fn unwatched_cluster_lines<'a>(
 ) -> Vec<String> {
     let names = config.clusters.iter().map(|cluster| cluster.name.as_str());
     let missing = names.filter(|name| !watched.clone().any(|watched_name| watched_name == *name));
-    missing
-        .map(|name| format!("? {name}: the process that answers does not watch it: {CONFIG_MISMATCH_HINT}"))
-        .collect()
+    missing.map(|name| format!("? {name}: not monitored by the running daemon; {CONFIG_MISMATCH_HINT}")).collect()
 }
 
 /// Prints why the daemon could not be reached, and returns the exit code.
@@ -237,7 +235,10 @@ pub(super) fn report_unreachable(error: &DaemonClientError, config: &Config) -> 
             CliExit::Unknown
         }
         (DaemonClientError::NotListening(socket), None) => {
-            print_error(&format!("defib: no daemon runs: nobody listens on {}; start it: defib run", socket.display()));
+            print_error(&format!(
+                "defib: the daemon is not running (no listener on {}); start it with `defib run`",
+                socket.display()
+            ));
             CliExit::Unknown
         }
         (error, _) => {
@@ -257,8 +258,8 @@ pub(super) fn no_journal_message(config: &Config) -> String {
     let journal = config.journal_dir.display();
     let listen = config.listen;
     format!(
-        "no daemon runs with the journal {journal}, but a program listens on {listen}. A defib that cannot use its \
-         journal only observes, and takes no commands. It shows the reason at http://{listen}/readyz"
+        "no daemon is using the journal {journal}, but a process is listening on {listen}. If defib cannot use its \
+         journal, it only observes and accepts no commands. See http://{listen}/readyz for the reason"
     )
 }
 
@@ -266,8 +267,8 @@ pub(super) fn no_journal_message(config: &Config) -> String {
 fn report_locked_journal(config: &Config, pid: u32) -> CliExit {
     let journal = config.journal_dir.display();
     print_error(&format!(
-        "defib: process {pid} holds {journal} and does not answer; nothing was done. It may still be reading a long journal, \
-         or have no socket: its log tells. Look at it before you end it"
+        "defib: process {pid} has locked {journal} but is not responding; nothing was done. It may still be loading \
+         a large journal, or it may have no socket. Check its log before you stop it"
     ));
     CliExit::Blocked
 }

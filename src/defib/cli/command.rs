@@ -17,103 +17,133 @@ use super::{
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib pause --reason 'host maintenance' --for 2h\n  \
-    defib pause --reason 'debugging etcd' --for 30m --cluster prod\n\n\
-    Without the program: `echo 'host maintenance' > JOURNAL/pause` holds until the file is gone.\n\
-    Exit codes: 0 in force, 2 misuse, 3 refused, 4 no daemon answers in time")]
+                  # Pause all clusters for two hours\n  \
+                  defib pause --reason 'host maintenance' --for 2h\n\n  \
+                  # Pause one cluster\n  \
+                  defib pause --reason 'debugging etcd' --for 30m --cluster prod\n\nTo pause without the CLI, run \
+                  `echo 'host maintenance' > JOURNAL/pause`. That pause lasts until the file is removed.\n\nExit \
+                  codes:\n  \
+                  0  paused\n  \
+                  2  usage error\n  \
+                  3  rejected\n  \
+                  4  the daemon did not respond in time")]
 pub(super) struct PauseArgs {
-    /// Why; shown wherever the pause is shown
+    /// Reason for the pause, shown wherever the pause appears
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     reason: String,
-    /// For how long, such as 30m or 2h; 7 days at most
+    /// Duration of the pause, such as 30m or 2h (maximum 7 days)
     #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = super::parse_duration)]
     duration: Duration,
-    /// Only this cluster; all where none is named
+    /// Limit to this cluster (default: all clusters)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib resume\n  \
-    defib resume --cluster prod\n\n\
-    A pause by file ends when the file is removed. Exit codes: 0 no pause by command is in force, 2 misuse,\n\
-    3 refused, 4 no daemon answers in time")]
+                  # Resume all clusters\n  \
+                  defib resume\n\n  \
+                  # Resume one cluster\n  \
+                  defib resume --cluster prod\n\nIf defib was paused with a pause file, remove that file \
+                  instead.\n\nExit codes:\n  \
+                  0  no pause from `defib pause` remains active\n  \
+                  2  usage error\n  \
+                  3  rejected\n  \
+                  4  the daemon did not respond in time")]
 pub(super) struct ResumeArgs {
-    /// Only this cluster; all where none is named
+    /// Limit to this cluster (default: all clusters)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib reload\n  \
-    sudo systemctl reload defib        the same, for the service\n\n\
-    `defib config check` looks at the file without loading it.\n\
-    Exit codes: 0 loaded or nothing has changed, 2 something is wrong with the file, 3 refused for another reason,\n\
-    4 no daemon answers in time")]
+                  # Reload the configuration\n  \
+                  defib reload\n\n  \
+                  # Reload the systemd service\n  \
+                  sudo systemctl reload defib\n\nUse `defib config check` to validate the file without loading \
+                  it.\n\nExit codes:\n  \
+                  0  reloaded or unchanged\n  \
+                  2  invalid configuration\n  \
+                  3  rejected for another reason\n  \
+                  4  the daemon did not respond in time")]
 pub(super) struct ReloadArgs {
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib ack --playbook restart-kubelet --node cp2\n  \
-    defib ack --journal            go on without what a lost journal remembered; needs no daemon\n\n\
-    Exit codes: 0 done or nothing to acknowledge, 2 misuse, 3 refused, 4 no daemon answers in time")]
+                  # Let defib act again after it stopped itself\n  \
+                  defib ack --playbook restart-kubelet --node cp2\n\n  \
+                  # Continue after the journal was lost (does not require the daemon)\n  \
+                  defib ack --journal\n\nExit codes:\n  \
+                  0  acknowledged, or nothing to acknowledge\n  \
+                  2  usage error\n  \
+                  3  rejected\n  \
+                  4  the daemon did not respond in time")]
 pub(super) struct AckArgs {
-    /// The playbook after which defib stopped; `explain` shows the whole command
+    /// Playbook that caused defib to stop (`explain` shows the full command)
     #[arg(long, value_name = "NAME", required_unless_present = "journal")]
     playbook: Option<String>,
-    /// The node on which that playbook ran
+    /// Node that the playbook ran on
     #[arg(long, value_name = "NODE", required_unless_present = "journal")]
     node: Option<String>,
-    /// Go on although the journal was lost or is an old copy: the limits, pauses and stops that it held are forgotten
+    /// Continue although the journal was lost or replaced by an older copy. The rate limit usage, pauses and stops that
+    /// were lost with it no longer apply
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
-    /// In which cluster; may be left out where there is one
+    /// Cluster name (required if multiple clusters are configured)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib dashboard\n  \
-    firefox \"$(defib dashboard)\"\n\n\
-    The link works once, within five minutes. The browser that opens it may pause, resume and recover as you,\n\
-    for twelve hours or until the daemon ends. Without the link the dashboard only shows.\n\n\
-    Exit codes: 0 printed, 3 no dashboard is served, 4 no daemon answers in time")]
+                  # Print a login link\n  \
+                  defib dashboard\n\n  \
+                  # Open the link in a browser\n  \
+                  firefox \"$(defib dashboard)\"\n\nThe link can be used once and expires after five minutes. The \
+                  browser that opens it can pause, resume and recover on your behalf for twelve hours, or until the \
+                  daemon stops. Without the link, the dashboard is read-only.\n\nExit codes:\n  \
+                  0  link printed\n  \
+                  3  the daemon is not serving a dashboard\n  \
+                  4  the daemon did not respond in time")]
 pub(super) struct DashboardArgs {
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib status                   names what is proposed\n  \
-    defib approve R-3\n\n\
-    An approval counts for this run only. defib checks every guard and limit again before it acts.\n\
-    Exit codes: 0 the run has begun, 2 misuse, 3 blocked, or no longer proposed, 4 no daemon answers in time")]
+                  # Show the proposed run\n  \
+                  defib status\n\n  \
+                  # Approve it\n  \
+                  defib approve R-3\n\nAn approval applies to this run only. defib repeats all safety checks and \
+                  limit checks before it acts.\n\nExit codes:\n  \
+                  0  the run has started\n  \
+                  2  usage error\n  \
+                  3  blocked, or no longer proposed\n  \
+                  4  the daemon did not respond in time")]
 pub(super) struct ApproveArgs {
-    /// The run that is proposed, such as R-3
+    /// ID of the proposed run, such as R-3
     #[arg(value_name = "RUN")]
     run: String,
-    /// In which cluster; may be left out where there is one
+    /// Cluster name (required if multiple clusters are configured)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
@@ -121,7 +151,7 @@ pub(super) struct ApproveArgs {
 /// A reason must not be empty.
 fn parse_reason(text: &str) -> Result<String, String> {
     let text = text.trim();
-    if text.is_empty() { Err("write a reason".to_owned()) } else { Ok(text.to_owned()) }
+    if text.is_empty() { Err("the reason must not be empty".to_owned()) } else { Ok(text.to_owned()) }
 }
 
 pub(super) fn pause(args: PauseArgs, config: &Config) -> CliExit {
@@ -169,10 +199,10 @@ fn ack_journal(output: OutputFormat, config: &Config) -> CliExit {
     };
     match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &user_name) {
         Ok(Some(loss)) => {
-            let next = "a daemon that runs takes it up within some seconds";
+            let next = "a running daemon picks this up within a few seconds";
             respond(CommandOutcome::Done, format!("acknowledged: the journal {loss}; {next}"))
         }
-        Ok(None) => respond(CommandOutcome::NothingToDo, "the journal has lost nothing".to_owned()),
+        Ok(None) => respond(CommandOutcome::NothingToDo, "the journal has not lost any data".to_owned()),
         // The process that has locked the journal found nothing missing.
         Err(error @ JournalError::Locked { .. }) => {
             respond(CommandOutcome::NothingToDo, format!("nothing to acknowledge: {error}"))
@@ -220,7 +250,7 @@ fn print_answer(answer: &CommandResponse, output: OutputFormat) -> CliExit {
         (OutputFormat::Json, _) => return print_json(answer).max(exit),
         (OutputFormat::Text, CliExit::Success) => print_line(&answer.text),
         (OutputFormat::Text, CliExit::Unknown) => print_error(&format!("defib: {}", answer.text)),
-        (OutputFormat::Text, _) => print_error(&format!("defib: refused: {}", answer.text)),
+        (OutputFormat::Text, _) => print_error(&format!("defib: rejected: {}", answer.text)),
     }
     exit
 }

@@ -7,14 +7,19 @@ use defib_config::Config;
 use defib_engine::playbook::Playbook;
 
 use super::{CliExit, print_error, print_json, print_line, with_config};
+use crate::wording::pluralize;
 use crate::{compose, file_checks};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    defib config check\n  \
-    defib config check prod.yaml --without-credentials    in CI, where the keys are not\n  \
-    defib config schema > defib.schema.json               for an editor\n\n\
-    Exit codes: 0 nothing is wrong, 2 something is wrong")]
+                  # Validate the configuration\n  \
+                  defib config check\n\n  \
+                  # Validate a file in CI, where the credentials are not available\n  \
+                  defib config check prod.yaml --without-credentials\n\n  \
+                  # Save the schema for your editor\n  \
+                  defib config schema > defib.schema.json\n\nExit codes:\n  \
+                  0  no problems found\n  \
+                  2  problems found")]
 pub(super) struct ConfigArgs {
     #[command(subcommand)]
     command: ConfigSubcommand,
@@ -22,25 +27,25 @@ pub(super) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConfigSubcommand {
-    /// Show every mistake in a configuration, in its playbooks and in its credentials, each with its line
+    /// Validate a configuration, its playbooks and its credentials
     ///
-    /// It asks no cluster. If nothing is wrong, it says on one line what is configured.
-    #[command(
-        after_help = "Exit codes: 0 nothing is wrong, 2 something is wrong, or defib will not run a playbook that \
-        the file allows"
-    )]
+    /// Every error is shown with its line number. If there are no errors, a one-line summary of the configuration is
+    /// printed. This command does not contact any cluster.
+    #[command(after_help = "Exit codes:\n  \
+                      0  no problems found\n  \
+                      2  problems found, or the file allows a playbook that defib will not run")]
     Check {
-        /// Which; the one that every command reads if none is named
+        /// File to validate (default: the file that other commands use)
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Do not look at the files that hold certificates and keys
+        /// Skip validation of certificate and key files
         #[arg(long)]
         without_credentials: bool,
     },
-    /// Print the JSON Schema of defib.yaml
+    /// Print the JSON Schema for defib.yaml
     ///
-    /// An editor with a YAML language server then completes keys, explains them and marks mistakes. `defib init` writes
-    /// the schema beside the configuration.
+    /// Editors with a YAML language server use the schema for completion, documentation and validation. `defib init`
+    /// writes it next to the configuration file.
     Schema,
 }
 
@@ -61,7 +66,9 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
     compose::config_warnings(config, playbooks).iter().for_each(|text| print_error(&format!("defib: {text}")));
     let corrections = compose::allowlist_corrections(config, playbooks);
     for correction in &corrections {
-        print_error(&format!("defib: What to do: see in `defib playbook list` what each does. Then, {correction}"));
+        print_error(&format!(
+            "defib: to fix this, review the playbooks with `defib playbook list`. Then, {correction}"
+        ));
     }
     if !corrections.is_empty() || faults.iter().any(|fault| !fault.is_warning) {
         return CliExit::UsageError;
@@ -69,10 +76,10 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
     let describe_cluster = |cluster: &defib_config::ClusterConfig| {
         let allowed: Vec<&str> =
             compose::allowed_playbooks(cluster, playbooks).map(|playbook| playbook.name.as_str()).collect();
-        let allowed = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
-        format!("{} ({} nodes, allowed: {allowed})", cluster.name, cluster.nodes.len())
+        let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
+        format!("{} ({}, allowed playbooks: {allowed})", cluster.name, pluralize(cluster.nodes.len(), "node"))
     };
     let clusters: Vec<String> = config.clusters.iter().map(describe_cluster).collect();
-    print_line(&format!("{} is right: mode {}; {}", config.file.display(), config.mode, clusters.join(", ")));
+    print_line(&format!("{} is valid (mode {}); {}", config.file.display(), config.mode, clusters.join(", ")));
     CliExit::Success
 }

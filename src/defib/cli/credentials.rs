@@ -16,9 +16,12 @@ use crate::file_checks;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    defib credentials issue --from controlplane.yaml --out pki\n  \
-    defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out pki\n  \
-    defib credentials proxmox")]
+                  # Issue client certificates from a Talos machine configuration\n  \
+                  defib credentials issue --from controlplane.yaml --out pki\n\n  \
+                  # Issue client certificates from CA files\n  \
+                  defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out pki\n\n  \
+                  # Print the commands that create Proxmox API tokens\n  \
+                  defib credentials proxmox")]
 pub(super) struct CredentialsArgs {
     #[command(subcommand)]
     command: CredentialsSubcommand,
@@ -26,22 +29,26 @@ pub(super) struct CredentialsArgs {
 
 #[derive(Debug, Subcommand)]
 enum CredentialsSubcommand {
-    /// Make client certificates for API servers and etcd, signed by the cluster's own CAs
+    /// Issue client certificates for the API servers and etcd, signed by the cluster's CAs
     ///
-    /// Run it where the keys of the CAs are. defib reads them once and writes them nowhere. Copy only the folder --out
-    /// to defib's host.
+    /// Run this command on a host that has the CA keys. defib reads the keys once and never stores them. Copy only the
+    /// --out directory to defib's host.
     #[command(after_help = "Examples:\n  \
-        defib credentials issue --from controlplane.yaml --out pki     a Talos machine configuration\n  \
-        defib credentials issue --from secrets.yaml --out pki          what talosctl gen secrets wrote\n  \
-        cd /etc/kubernetes/pki; defib credentials issue \
-        --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out ~/pki\n\n\
-        Exit codes: 0 written, 2 misuse")]
+                      # Use a Talos machine configuration\n  \
+                      defib credentials issue --from controlplane.yaml --out pki\n\n  \
+                      # Use the output of talosctl gen secrets\n  \
+                      defib credentials issue --from secrets.yaml --out pki\n\n  \
+                      # Use the CA files on a kubeadm node\n  \
+                      cd /etc/kubernetes/pki; defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt \
+                      etcd/ca.key --out ~/pki\n\nExit codes:\n  \
+                      0  certificates written\n  \
+                      2  usage error")]
     Issue(issue::IssueArgs),
-    /// Print the commands that make defib's tokens in Proxmox, with the least rights that serve
+    /// Print the commands that create least-privilege Proxmox API tokens for defib
     ///
-    /// The commands are for the hypervisors, nodes and VMs in defib.yaml. defib runs none of them, and asks nobody. Run
-    /// them on a Proxmox host, as root.
-    #[command(after_help = "Exit codes: 0 printed, 2 misuse")]
+    /// The commands cover the hypervisors, nodes and VMs in defib.yaml. defib does not run them or contact Proxmox. Run
+    /// them as root on a Proxmox host.
+    #[command(after_help = "Exit codes:\n  0  commands printed\n  2  usage error")]
     Proxmox,
 }
 

@@ -22,16 +22,20 @@ const MAX_PRINTED_BYTES: u64 = 32 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib evidence                   of the newest outage\n  \
-    defib evidence I-7 --full | less\n\n\
-    Exit codes: 0 done, 2 misuse, or no such incident, 4 there is no journal, or no incident in it")]
+                  # List the evidence for the latest outage\n  \
+                  defib evidence\n\n  \
+                  # Read the saved logs of an incident\n  \
+                  defib evidence I-7 --full | less\n\nExit codes:\n  \
+                  0  success\n  \
+                  2  usage error, or incident not found\n  \
+                  4  the journal is missing or has no incidents")]
 pub(super) struct EvidenceArgs {
     #[command(flatten)]
     selector: IncidentSelector,
-    /// Print the saved logs, too
+    /// Also print the saved logs
     #[arg(long, conflicts_with = "output")]
     full: bool,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
@@ -84,12 +88,13 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
     }
     if evidence.is_empty() {
         print_sentence(&format!(
-            "No file was kept of {id} in {cluster}, or somebody deleted it. The journal has the rest:"
+            "No evidence files found for {id} in {cluster} (none were saved, or they were deleted). The journal \
+             still has the incident:"
         ));
         print_line(&format!("NEXT  {command_prefix} report {id}"));
         return CliExit::Success;
     }
-    print_line(&format!("Kept of {id} in {cluster}:"));
+    print_line(&format!("Evidence for {id} in {cluster}:"));
     for item in &evidence {
         print_line(&format!("  {}", item.summary_line()));
         print_line(&format!("    {}", item.file.display()));
@@ -104,7 +109,7 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
     }
     for item in of_kind(EvidenceKind::Recording) {
         print_line(&format!("NEXT  defib replay {}", shell_quote(&item.file)));
-        print_line("      shows what defib would do with other playbooks or limits");
+        print_line("      Shows what defib would have done with different playbooks or limits");
     }
     CliExit::Success
 }
@@ -113,8 +118,8 @@ impl EvidenceFile {
     fn summary_line(&self) -> String {
         let label = match self.kind {
             EvidenceKind::Logs => "logs",
-            EvidenceKind::Received => "received log lines",
-            EvidenceKind::Snapshot => "snapshot of etcd",
+            EvidenceKind::Received => "received logs",
+            EvidenceKind::Snapshot => "etcd snapshot",
             EvidenceKind::Recording => "flight recording",
         };
         let node = self.node.as_ref().map(|node| format!(", {node}")).unwrap_or_default();
@@ -127,7 +132,7 @@ impl EvidenceFile {
 fn print_evidence(item: &EvidenceFile) -> CliExit {
     let result = match &item.received_log {
         Some(log) => {
-            print_line(&format!("\n== lines that {} sent", item.node.as_deref().unwrap_or_default()));
+            print_line(&format!("\n== logs received from {}", item.node.as_deref().unwrap_or_default()));
             log.read_all()
                 .try_for_each(|line| line.map(|line| print_line(&line.to_string())))
                 .map_err(|error| error.to_string())

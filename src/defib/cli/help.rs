@@ -12,9 +12,12 @@ use super::{CliExit, print_line, print_styled, self_invocation};
 
 /// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
 const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
-    ("Look", &["top", "status", "check", "explain", "logs", "history", "report", "evidence", "audit", "dashboard"]),
-    ("Act", &["recover", "approve", "pause", "resume", "ack", "snapshot"]),
-    ("Set up and try", &["rehearse", "init", "credentials", "config", "run", "reload", "notify", "playbook", "replay"]),
+    ("Diagnose", &["top", "status", "check", "explain", "logs", "history", "report", "evidence", "audit", "dashboard"]),
+    ("Repair", &["recover", "approve", "pause", "resume", "ack", "snapshot"]),
+    (
+        "Set up and test",
+        &["rehearse", "init", "credentials", "config", "run", "reload", "notify", "playbook", "replay"],
+    ),
 ];
 /// Narrow, because the man page indents these lines.
 const HELP_COLUMNS: usize = 72;
@@ -66,33 +69,36 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
     };
     let (situation, commands): (String, &[(&str, &str)]) = match &config {
         Some(config) if defib_journal::writer_pid(&config.journal_dir).is_some() => (
-            "It runs on this host.".to_owned(),
+            "The daemon is running on this host.".to_owned(),
             &[
-                ("top", "the live screen"),
-                ("status", "the same once: what is wrong, why, and what to do"),
-                ("recover", "shows a plan of repair, and asks before it acts"),
+                ("top", "Show live status"),
+                ("status", "Show the problem, root cause and next steps"),
+                ("recover", "Show a repair plan and run it after confirmation"),
             ],
         ),
         Some(_) => (
-            format!("It is set up in {}, and does not run.", file.display()),
-            &[("check", "looks at your cluster once, and changes nothing"), ("run", "watches until you stop it")],
+            format!("It is configured in {}, but the daemon is not running.", file.display()),
+            &[("check", "Check your cluster once (read-only)"), ("run", "Monitor your cluster until stopped")],
         ),
         None if matches!(file.try_exists(), Ok(false)) => (
-            format!("It is not set up here: there is no {}.", file.display()),
+            format!("It is not configured yet ({} not found).", file.display()),
             &[
-                ("rehearse", "plays an outage in ten seconds, without a cluster"),
-                ("init", "writes defib.yaml for your own cluster"),
-                ("check", "then looks at it once, and changes nothing"),
+                ("rehearse", "Simulate an outage in ten seconds (no cluster needed)"),
+                ("init", "Generate defib.yaml for your cluster"),
+                ("check", "Check your cluster once (read-only)"),
             ],
         ),
         None => (
-            format!("It cannot read {}. The service's file needs sudo.", file.display()),
-            &[("config check", "shows why"), ("rehearse", "plays an outage in ten seconds, without a cluster")],
+            format!("It cannot read {}. The service's file requires sudo.", file.display()),
+            &[
+                ("config check", "Show the error"),
+                ("rehearse", "Simulate an outage in ten seconds (no cluster needed)"),
+            ],
         ),
     };
-    print_styled("defib watches Kubernetes control planes from outside, and names the cause of an");
-    print_styled(&format!("outage. {situation}\n"));
-    for (command, description) in commands.iter().chain([&("help", "lists all commands")]) {
+    print_styled("defib monitors Kubernetes control planes from outside and diagnoses outages.");
+    print_styled(&format!("{situation}\n"));
+    for (command, description) in commands.iter().chain([&("help", "List all commands")]) {
         print_styled(&format!("  {command_prefix} {command:<14}# {description}"));
     }
     CliExit::UsageError

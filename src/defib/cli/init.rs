@@ -36,41 +36,48 @@ use super::{CliExit, build_runtime, format_error_chain, print_error, print_line}
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib init                                 with the talosconfig of talosctl\n  \
-    defib init --talosconfig FILE              with another one\n  \
-    defib init --kubeconfig admin.kubeconfig   watch the API servers too\n  \
-    defib init --endpoint 192.0.2.1            ask this control-plane node\n  \
-    defib init --context prod --output -       print it\n  \
-    defib init --offline                       ask nobody\n\n\
-    The VIP is where the cluster's kubeconfig leads (--kubeconfig, KUBECONFIG or ~/.kube/config), or else the one \
-    extra address that a node has. A proxy or a tunnel is no VIP. \
-    The credential in a kubeconfig is used only with --kubeconfig.\n\n\
-    Without Talos, as on kubeadm, write defib.yaml by hand. This is enough to begin:\n  \
-    clusters:\n    \
-      - name: prod\n      \
-        nodes: [{ name: cp1, address: 192.0.2.1 }]\n\n\
-    Exit codes: 0 written, 2 misuse")]
+                  # Use the default talosconfig\n  \
+                  defib init\n\n  \
+                  # Use a different talosconfig\n  \
+                  defib init --talosconfig FILE\n\n  \
+                  # Also monitor the API servers\n  \
+                  defib init --kubeconfig admin.kubeconfig\n\n  \
+                  # Query a specific control plane node\n  \
+                  defib init --endpoint 192.0.2.1\n\n  \
+                  # Print the configuration instead of writing a file\n  \
+                  defib init --context prod --output -\n\n  \
+                  # Do not use the network\n  \
+                  defib init --offline\n\nThe VIP is taken from the server address in the cluster's kubeconfig \
+                  (--kubeconfig, KUBECONFIG or ~/.kube/config). Otherwise, if there is exactly one secondary address \
+                  among the nodes, that address is used. A proxy or tunnel is not a VIP. Credentials in a kubeconfig \
+                  are used only with --kubeconfig.\n\nWithout Talos (for example, with kubeadm), write defib.yaml \
+                  manually, starting from this minimal file:\n  \
+                  clusters:\n    \
+                  - name: prod\n      \
+                  nodes: [{ name: cp1, address: 192.0.2.1 }]\n\nExit codes:\n  \
+                  0  configuration written\n  \
+                  2  usage error")]
 pub(super) struct InitArgs {
-    /// A talosconfig, as `talosctl` writes it; else the one in TALOSCONFIG, else ~/.talos/config
+    /// Path to the talosconfig (default: TALOSCONFIG, then ~/.talos/config)
     #[arg(long, value_name = "FILE")]
     talosconfig: Option<PathBuf>,
-    /// Which of its contexts; its current one where none is named
+    /// talosconfig context to use (default: the current context)
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
-    /// A control-plane node to ask instead of the talosconfig's endpoints; may be given several times
+    /// Control plane node to query instead of the talosconfig endpoints (can be repeated)
     #[arg(short, long = "endpoint", value_name = "ADDRESS")]
     endpoints: Vec<String>,
-    /// A kubeconfig whose user has a client certificate; the context with the cluster's name is taken, else its
-    /// current one
+    /// Path to a kubeconfig with a client certificate. defib uses the context named after the cluster, or else the
+    /// current context
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// Where the configuration is written; `-` prints it
+    /// Output file, or `-` for stdout
     #[arg(short, long, value_name = "FILE", default_value = super::DEFAULT_CONFIG)]
     output: PathBuf,
-    /// Write over a file that is there
+    /// Overwrite an existing file
     #[arg(long)]
     force: bool,
-    /// Ask no node and no name server: take only what the files say
+    /// Use only local files; do not query nodes or DNS
     #[arg(long)]
     offline: bool,
 }
@@ -126,10 +133,10 @@ fn default_talosconfig() -> Result<PathBuf, String> {
     let from_env = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
     let file = from_env.or_else(|| home_path(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
     let file = file.ok_or(
-        "no talosconfig: TALOSCONFIG is not set, and there is no ~/.talos/config. Name one with --talosconfig FILE. \
-         Without Talos, see: defib help init",
+        "no talosconfig found (TALOSCONFIG is not set and ~/.talos/config does not exist). Specify one with \
+         --talosconfig FILE. If you do not use Talos, see `defib help init`",
     )?;
-    print_error(&format!("defib: the talosconfig is {}", file.display()));
+    print_error(&format!("defib: using talosconfig {}", file.display()));
     Ok(file)
 }
 
@@ -143,11 +150,11 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
     let nodes = if args.endpoints.is_empty() { summary.nodes.as_slice() } else { &[] };
     if endpoints.is_empty() {
         return Err(format!(
-            "the context {} names no endpoint: name a control-plane node with --endpoint ADDRESS",
+            "context {} has no endpoints; specify a control plane node with --endpoint ADDRESS",
             summary.context
         ));
     }
-    let runtime = build_runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
+    let runtime = build_runtime().map_err(|_| "failed to start the async runtime".to_owned())?;
     let talos = TalosCredential { talosconfig, context: Some(summary.context.clone()) };
     let kubeconfig = args.kubeconfig.as_deref().map(|file| (file, kube_context::read_context(file, &summary.context)));
     let server = match &kubeconfig {
@@ -162,15 +169,15 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
     runtime.shutdown_background();
     let (vip, plane) = discovered?;
     if let Some(vip) = &vip {
-        print_error(&format!("defib: the VIP is {}: {}", vip.address, vip.reason));
+        print_error(&format!("defib: detected VIP {} ({})", vip.address, vip.reason));
     }
     if !plane.omitted.is_empty() {
         let names = plane.omitted.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
-        print_error(&format!("defib: left out: {names}. Add each control-plane node under `nodes`, with its address"));
+        print_error(&format!("defib: skipped {names}. Add each control plane node and its address under `nodes`"));
     }
     let api = kubeconfig.map(|(file, context)| api_access(file, context)).transpose();
     let api = api.unwrap_or_else(|reason| {
-        print_error(&format!("defib: the API servers are left out: {reason}"));
+        print_error(&format!("defib: API server monitoring was not configured ({reason})"));
         None
     });
     // Do not pin a sole context: its name contains the role, and a talosconfig for another role may replace the file.
@@ -204,18 +211,21 @@ async fn discover_control_plane(
     if !offline && !endpoint_addrs.is_empty() {
         match query_members(&endpoint_addrs, talos, deadline).await {
             Ok(plane) => return Ok(plane),
-            Err(reason) => print_error(&format!("defib: the nodes' names are guesses: {reason}")),
+            Err(reason) => {
+                print_error(&format!("defib: could not discover the node names, so they are guessed ({reason})"))
+            }
         }
     }
     if endpoints.len() == 1 && nodes.len() > 1 && !node_addrs.is_empty() {
         print_error(
-            "defib: the talosconfig has one endpoint, so its `nodes` are written: remove the workers among them",
+            "defib: the talosconfig has only one endpoint, so its `nodes` list was used; remove any workers from the \
+             result",
         );
         return Ok(guess_control_plane(&node_addrs, unresolved_nodes));
     }
     if endpoint_addrs.is_empty() {
         let names = unresolved.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
-        return Err(format!("no address is known for {names}: name a control-plane node with --endpoint ADDRESS"));
+        return Err(format!("cannot resolve {names}; specify a control plane node with --endpoint ADDRESS"));
     }
     let extra_ips =
         node_addrs.iter().map(SocketAddr::ip).filter(|ip| !endpoint_addrs.iter().any(|endpoint| endpoint.ip() == *ip));
@@ -296,11 +306,11 @@ async fn query_members(
                         omitted: Vec::new(),
                     });
                 }
-                None => errors.push(format!("{address} names members without addresses")),
+                None => errors.push(format!("{address} reported etcd members without addresses")),
             },
             Ok((address, Ok(Err(error)))) => errors.push(format!("{address}: {error}")),
             Ok((address, Err(_))) => {
-                errors.push(format!("{address}: no answer within {} s", DISCOVERY_TIMEOUT.as_secs()))
+                errors.push(format!("{address}: timed out after {} s", DISCOVERY_TIMEOUT.as_secs()))
             }
             Err(_) => {}
         }
@@ -341,7 +351,8 @@ fn guess_control_plane(addresses: &[SocketAddr], omitted: Vec<String>) -> Discov
     let port = addresses.first().map_or(machine::TALOS_API_PORT, SocketAddr::port);
     if let Some(mismatch) = addresses.iter().find(|address| address.port() != port) {
         print_error(&format!(
-            "defib: the endpoints have different ports, and a cluster has one: {port} is written, and {mismatch} is not asked there"
+            "defib: the endpoints use different ports, but defib supports only one per cluster; using {port}, so \
+             {mismatch} will not be probed on its own port"
         ));
     }
     DiscoveredControlPlane { nodes, talos_port: port, reported_by: None, omitted }
@@ -369,11 +380,12 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
     let text = format!("# yaml-language-server: $schema={SCHEMA_FILE}\n{text}");
     match write_atomically(&args.output, &text, args.force) {
         Ok(()) => {
-            let hint = if draft.control_plane.reported_by.is_some() { "" } else { "correct the nodes' names, then: " };
+            let hint =
+                if draft.control_plane.reported_by.is_some() { "" } else { "correct the node names, then run: " };
             print_line(&format!("wrote {output}; {hint}defib check --config {output}"));
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            print_error(&format!("defib: {output} is there already; name another with --output, or say --force"));
+            print_error(&format!("defib: {output} already exists; choose another file with --output, or use --force"));
             return CliExit::UsageError;
         }
         Err(error) => {
@@ -383,7 +395,7 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
     }
     // An existing schema is always replaced: it is generated and never edited.
     if let Err(error) = write_atomically(&schema, &format!("{:#}\n", defib_config::config_schema()), true) {
-        print_error(&format!("defib: editors do without {}: {error}", schema.display()));
+        print_error(&format!("defib: cannot write the editor schema {} ({error})", schema.display()));
     }
     CliExit::Success
 }

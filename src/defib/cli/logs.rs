@@ -30,32 +30,37 @@ const MAX_UNKNOWN_SENDERS: usize = 32;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib logs                 who sends, and when the last line came\n  \
-    defib logs cp1 --since 10m --grep oom\n  \
-    defib logs cp1 --follow\n\n\
-    Exit codes: 0 done, 2 misuse, or no such node, 4 no line came from it, or the lines cannot be read")]
+                  # List the senders and when each last sent a line\n  \
+                  defib logs\n\n  \
+                  # Search the last ten minutes of a node's logs\n  \
+                  defib logs cp1 --since 10m --grep oom\n\n  \
+                  # Stream a node's logs\n  \
+                  defib logs cp1 --follow\n\nExit codes:\n  \
+                  0  success\n  \
+                  2  usage error, or node not found\n  \
+                  4  no logs were received from the node, or the logs cannot be read")]
 pub(super) struct LogsArgs {
-    /// A node, or the address of a sender; without it, all senders are listed
+    /// Node name or sender address (omit to list all senders)
     #[arg(value_name = "NODE")]
     node: Option<String>,
-    /// Only this cluster
+    /// Limit to this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Only the lines that came within this time, such as 10m
+    /// Only show lines newer than this duration, such as 10m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "node")]
     since: Option<Duration>,
-    /// Only the lines that contain this text, in capitals or not
+    /// Only show lines that contain this text (case-insensitive)
     #[arg(long, value_name = "TEXT", requires = "node")]
     grep: Option<String>,
-    /// Go on with new lines as they come; without --since, begin a minute ago
+    /// Stream new lines; without --since, start one minute ago
     #[arg(short, long, requires = "node")]
     follow: bool,
-    /// How to write the result; with a node, json is one object for each line
+    /// Output format; for a node, json prints one object per line
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
 
-/// A node, or an address that belongs to no node.
+/// Node name or sender address (omit to list all senders)
 #[derive(Debug, Serialize)]
 struct LogSender {
     /// Null for an unknown sender.
@@ -81,8 +86,8 @@ pub(super) fn main(args: &LogsArgs, config: &Config) -> CliExit {
     if config.logs.is_none() {
         let file = config.file.display();
         print_error(&format!(
-            "defib: defib receives no logs. Add `logs: {{ listen: ADDRESS:6050 }}` to {file}, with an address of this \
-             host that the nodes reach, and restart defib"
+            "defib: the log receiver is not configured. Add `logs: {{ listen: ADDRESS:6050 }}` to {file}, using an \
+             address of this host that the nodes can reach. Then restart defib"
         ));
         if !log_dir.as_ref().exists() {
             return CliExit::UsageError;
@@ -102,7 +107,7 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
     if config.logs.is_some() && log_dir.receiving_since_ms()?.is_none() {
         let command_prefix = self_invocation(config);
         print_error(&format!(
-            "defib: no daemon receives logs now, so no new lines come. See `{command_prefix} status`"
+            "defib: no daemon is receiving logs, so no new lines will arrive. See `{command_prefix} status`"
         ));
     }
     let Some(name) = &args.node else {
@@ -117,7 +122,8 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
                 let Some(sender) = unknown_senders(log_dir, Some(address))?.pop() else {
                     let command_prefix = self_invocation(config);
                     print_error(&format!(
-                        "defib: no unknown sender has {address}. `{command_prefix} logs` lists all senders"
+                        "defib: {address} is not among the unknown senders. Run `{command_prefix} logs` to list all \
+                         senders"
                     ));
                     return Ok(CliExit::Unknown);
                 };
@@ -129,12 +135,17 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
         [sender] => return print_lines(sender, args, config, now),
         [] => {
             let names: Vec<&str> = senders.iter().map(|sender| sender.name.as_str()).collect();
-            print_error(&format!("defib: no node {name}; {}", suggest_or_list(name, &names, "there are")));
+            print_error(&format!(
+                "defib: node {name} not found; {}",
+                suggest_or_list(name, &names, "the known nodes are")
+            ));
         }
         ambiguous => {
             let clusters: Vec<&str> = ambiguous.iter().filter_map(|sender| sender.cluster.as_deref()).collect();
             let clusters = clusters.join(", ");
-            print_error(&format!("defib: several clusters have a node {name}; name one with --cluster: {clusters}"));
+            print_error(&format!(
+                "defib: node {name} exists in multiple clusters; select one with --cluster ({clusters})"
+            ));
         }
     }
     Ok(CliExit::UsageError)
@@ -184,7 +195,7 @@ fn print_senders(senders: &[LogSender], output: OutputFormat, now: UnixMs) -> Cl
     if output == OutputFormat::Json {
         return print_json(&serde_json::json!({ "version": API_VERSION, "senders": senders }));
     }
-    let mut rows = vec![["SENDER", "CLUSTER", "LAST LINE"].map(str::to_owned)];
+    let mut rows = vec![["SENDER", "CLUSTER", "LAST RECEIVED"].map(str::to_owned)];
     for sender in senders {
         let last = match sender.last_ms {
             Some(last_ms) => format_time_ago(last_ms, now),
@@ -208,8 +219,11 @@ fn format_time_ago(at_ms: i64, now: UnixMs) -> String {
 fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs) -> io::Result<CliExit> {
     let name = &sender.name;
     let last_line_note = match sender.last_ms {
-        Some(last_ms) => format!("the last line of {name} came at {}", format_time_ago(last_ms, now)),
-        None => format!("defib has no line of {name}. `{} audit` prints the patch for Talos", self_invocation(config)),
+        Some(last_ms) => format!("the last line from {name} was received at {}", format_time_ago(last_ms, now)),
+        None => format!(
+            "no logs have been received from {name}. `{} audit` prints the Talos patch that enables log forwarding",
+            self_invocation(config)
+        ),
     };
     if args.follow {
         print_error(&format!("defib: {last_line_note}"));
@@ -245,7 +259,7 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
     };
     output::record_write_result(written);
     if !args.follow {
-        let prefix = if found || sender.last_ms.is_none() { "" } else { "no line fits; " };
+        let prefix = if found || sender.last_ms.is_none() { "" } else { "no matching lines; " };
         print_error(&format!("defib: {prefix}{last_line_note}"));
     }
     Ok(if found || sender.last_ms.is_some() { CliExit::Success } else { CliExit::Unknown })

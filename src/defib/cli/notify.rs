@@ -12,9 +12,14 @@ use crate::file_checks;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib notify test\n  \
-    sudo -u defib env CREDENTIALS_DIRECTORY=/run/credentials/defib.service defib notify test\n\n\
-    Exit codes: 0 everybody took it, 2 misuse, or nobody is named, 4 somebody did not take it")]
+                  # Send a test notification\n  \
+                  defib notify test\n\n  \
+                  # Send it with the credentials of the systemd service\n  \
+                  sudo -u defib env CREDENTIALS_DIRECTORY=/run/credentials/defib.service defib notify test\n\nExit \
+                  codes:\n  \
+                  0  all receivers accepted the notification\n  \
+                  2  usage error, or no receivers are configured\n  \
+                  4  delivery to at least one receiver failed")]
 pub(super) struct NotifyArgs {
     #[command(subcommand)]
     command: NotifySubcommand,
@@ -22,14 +27,14 @@ pub(super) struct NotifyArgs {
 
 #[derive(Debug, Subcommand)]
 enum NotifySubcommand {
-    /// Send one test message to every receiver under `notify:`, and show what each answered
+    /// Send a test notification to every receiver under `notify` and show each response
     Test,
 }
 
 pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
     let NotifySubcommand::Test = args.command;
     if config.receivers.is_empty() {
-        print_error(&format!("defib: {} names nobody under `notify:`", config.file.display()));
+        print_error(&format!("defib: {} has no receivers under `notify`", config.file.display()));
         return CliExit::UsageError;
     }
     match build_runtime() {
@@ -47,8 +52,8 @@ async fn send_test_messages(config: &Config) -> CliExit {
         since_ms: now.0,
         at_ms: now.0,
         state: "well".to_owned(),
-        title: "defib: a test".to_owned(),
-        text: "This is a test of defib's notifications. You need to do nothing.".to_owned(),
+        title: "defib: test notification".to_owned(),
+        text: "This is a test notification from defib. No action is required.".to_owned(),
         ..NoticeBody::default()
     };
     let mut exit = CliExit::Success;
@@ -64,19 +69,22 @@ async fn send_test_messages(config: &Config) -> CliExit {
             print_error(&format!("defib: warning: {name}: {warning}"));
         }
         match sent {
-            Ok(response) if response.is_empty() => print_sentence(&format!("✓ {name} took it")),
-            Ok(response) => print_sentence(&format!("✓ {name} took it, and says: {}", escape_invisible(&response))),
+            Ok(response) if response.is_empty() => print_sentence(&format!("✓ {name} accepted the notification")),
+            Ok(response) => print_sentence(&format!(
+                "✓ {name} accepted the notification (response: {})",
+                escape_invisible(&response)
+            )),
             Err(error) => {
-                print_sentence(&format!("✗ {name} did not take it: {}", describe_error(&error)));
+                print_sentence(&format!("✗ delivery to {name} failed: {}", describe_error(&error)));
                 exit = CliExit::Unknown;
             }
         }
         if receiver.seen_url_file.is_some() {
             match acknowledge::test_ack_topic(receiver).await {
-                Ok(()) => print_sentence(&format!("✓ {name}: defib can read the topic of `seen-url-file`")),
+                Ok(()) => print_sentence(&format!("✓ {name}: defib can read the topic in `seen-url-file`")),
                 Err(error) => {
                     print_sentence(&format!(
-                        "✗ {name}: defib cannot read the topic of `seen-url-file`: {}",
+                        "✗ defib cannot read the topic in `seen-url-file` for {name}: {}",
                         describe_error(&error)
                     ));
                     exit = CliExit::Unknown;
@@ -91,6 +99,6 @@ fn describe_error(error: &SendError) -> String {
     if error.response_body().is_empty() {
         error.to_string()
     } else {
-        format!("{error} (it says: {})", escape_invisible(error.response_body()))
+        format!("{error} (response: {})", escape_invisible(error.response_body()))
     }
 }

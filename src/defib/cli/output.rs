@@ -19,7 +19,7 @@ static WRITE_FAILED: AtomicBool = AtomicBool::new(false);
 static PIPE_CLOSED: AtomicBool = AtomicBool::new(false);
 static USE_COLOR: OnceLock<bool> = OnceLock::new();
 
-/// When the output has colours.
+/// When to use color.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum ColorChoice {
     #[default]
@@ -124,7 +124,7 @@ pub(super) fn record_write_result(result: io::Result<()>) {
     if error.kind() == io::ErrorKind::BrokenPipe {
         PIPE_CLOSED.store(true, Ordering::Relaxed);
     } else if !WRITE_FAILED.swap(true, Ordering::Relaxed) {
-        print_error(&format!("defib: the output cannot be written: {error}"));
+        print_error(&format!("defib: cannot write output: {error}"));
     }
 }
 

@@ -17,11 +17,16 @@ use crate::compose;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    defib playbook list\n  \
-    defib playbook show restart-kubelet > mine/restart-kubelet.yaml\n  \
-    defib playbook lint mine/\n  \
-    defib playbook schema > playbook.schema.json\n\n\
-    Exit codes: 0 done, or nothing is wrong; 2 misuse, or something is wrong")]
+                  # List all playbooks\n  \
+                  defib playbook list\n\n  \
+                  # Copy a built-in playbook to customize it\n  \
+                  defib playbook show restart-kubelet > mine/restart-kubelet.yaml\n\n  \
+                  # Validate your playbooks\n  \
+                  defib playbook lint mine/\n\n  \
+                  # Save the schema for your editor\n  \
+                  defib playbook schema > playbook.schema.json\n\nExit codes:\n  \
+                  0  success, or no problems found\n  \
+                  2  usage error, or problems found")]
 pub(super) struct PlaybookArgs {
     #[command(subcommand)]
     command: PlaybookSubcommand,
@@ -29,25 +34,26 @@ pub(super) struct PlaybookArgs {
 
 #[derive(Debug, Subcommand)]
 enum PlaybookSubcommand {
-    /// List every playbook: what calls for it, what it does, and where it is allowed
+    /// List all playbooks with their triggers, their steps and where they are allowed
     List {
-        /// How it is written.
+        /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: OutputFormat,
     },
-    /// Print a playbook as it was written, with its reasons
+    /// Print a playbook's source, including comments
     Show {
-        /// Which.
+        /// Playbook name
         name: String,
     },
-    /// Show every mistake in playbooks, each with its place
+    /// Validate playbooks and show the location of each error
     ///
-    /// Each by itself, and together with the shipped ones: escalations, and two that answer one finding.
+    /// Each playbook is validated on its own and together with the built-in playbooks, which covers escalations and
+    /// playbooks that share a trigger.
     Lint {
-        /// Files, or folders of them; the configuration's folder where none is named.
+        /// Playbook files or directories (default: the configured playbook directory)
         files: Vec<PathBuf>,
     },
-    /// Print the JSON Schema of a playbook, for editors
+    /// Print the JSON Schema for playbooks, for use in editors
     Schema,
 }
 
@@ -104,7 +110,7 @@ fn lint(files: &[PathBuf], file: &Path) -> Result<CliExit, YamlErrors> {
     let warnings =
         playbooks.iter().filter_map(playbook::deprecation_warning).chain(compose::superseded_warnings(&playbooks));
     warnings.for_each(|text| print_error(&format!("defib: {text}")));
-    print_line(&format!("nothing is wrong: {custom} own playbooks, {} shipped ones", sources.len() - custom));
+    print_line(&format!("all playbooks are valid ({custom} custom, {} built-in)", sources.len() - custom));
     Ok(CliExit::Success)
 }
 
@@ -115,12 +121,15 @@ fn to_playbooks(sources: &[PlaybookSource]) -> Vec<Playbook> {
 fn show_playbook(name: &str, sources: &[PlaybookSource]) -> CliExit {
     let Some(source) = sources.iter().find(|source| source.playbook.name == name) else {
         let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).collect();
-        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        print_error(&format!(
+            "defib: playbook {name} not found; {}",
+            suggest_or_list(name, &names, "the available playbooks are")
+        ));
         return CliExit::UsageError;
     };
     // Printed as a YAML comment, so that the output is a valid playbook.
     let copy_note = match source.playbook.proof {
-        PlaybookProof::LabTested { .. } => "; a changed copy of it is unproven",
+        PlaybookProof::LabTested { .. } => "; a modified copy counts as unproven",
         _ => "",
     };
     let proof = format!("Proof: {}{copy_note}.", source.playbook.proof);
@@ -166,12 +175,12 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
         let when = &playbook.trigger;
         let class = playbook.class();
         print_line(&format!("{} ({class})", playbook.name));
-        print_row(format!("  when       {} for {}", when.finding.name, HumanDuration(when.open_for)));
-        print_row(format!("  does       {}", steps.join(", then ")));
+        print_row(format!("  trigger    {} for {}", when.finding.name, HumanDuration(when.open_for)));
+        print_row(format!("  steps      {}", steps.join(", then ")));
         print_row(format!("  on failure {}", playbook.on_failure.as_deref().unwrap_or("notify")));
         let allowed = allowed_clusters(playbook);
         let allowed = match (config, allowed.is_empty()) {
-            (None, _) => "no configuration here allows it".to_owned(),
+            (None, _) => "nowhere (no configuration found)".to_owned(),
             (Some(_), true) => "nowhere".to_owned(),
             (Some(_), false) => allowed.join(", "),
         };

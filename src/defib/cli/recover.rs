@@ -48,52 +48,63 @@ const EVALUATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib recover                                  show the plan, ask, act, until the cluster is well\n  \
-    defib recover --dry-run                        show the plan with every check, and do nothing\n  \
-    defib recover --dry-run --all                  the same, and why every other playbook would run or not\n  \
-    defib recover --playbook restart-kubelet --node cp2\n  \
-    defib recover --yes --output json              for programs: one action, and no question\n  \
-    defib recover --yes --until-well               every action of the plan, and no question\n  \
-    defib recover --yes --pass-limits --confirm cp2\n\n\
-    Exit codes: 0 recovered, or nothing to do; 1 acted and not recovered, or the outage goes on;\n\
-    2 misuse; 3 held; 4 cannot tell. After an action on a terminal or with --until-well, the state\n\
-    of the cluster decides: 0 healthy or at risk, 1 outage, 4 unknown, 5 degraded.\n\
-    With --dry-run 0 means that nothing holds the plan, or that there is nothing to do")]
+                  # Show the plan and run it after confirmation, until the cluster is healthy\n  \
+                  defib recover\n\n  \
+                  # Show the plan and all safety checks without changing anything\n  \
+                  defib recover --dry-run\n\n  \
+                  # Also show why every other playbook would or would not run\n  \
+                  defib recover --dry-run --all\n\n  \
+                  # Run a specific playbook on a specific node\n  \
+                  defib recover --playbook restart-kubelet --node cp2\n\n  \
+                  # Run one action without prompting, for scripts\n  \
+                  defib recover --yes --output json\n\n  \
+                  # Run every action in the plan without prompting\n  \
+                  defib recover --yes --until-well\n\n  \
+                  # Override rate limits and cooldowns\n  \
+                  defib recover --yes --pass-limits --confirm cp2\n\nExit codes:\n  \
+                  0  recovered, or nothing to do\n  \
+                  1  the action did not fix the problem, or the outage continues\n  \
+                  2  usage error\n  \
+                  3  blocked\n  \
+                  4  unknown\n\nAfter an action in an interactive session or with --until-well, the exit code \
+                  reflects the cluster state (0 healthy or at risk, 1 outage, 4 unknown, 5 degraded). With \
+                  --dry-run, 0 means that the plan is not blocked or that there is nothing to do.")]
 pub(super) struct RecoverArgs {
-    /// In which cluster; may be left out where there is one
+    /// Cluster name (required if multiple clusters are configured)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Only by this playbook
+    /// Use only this playbook
     #[arg(long, value_name = "NAME")]
     playbook: Option<String>,
-    /// Only on this node
+    /// Act only on this node
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Show what would be done, and do nothing
+    /// Show the plan without changing anything
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Show every playbook on every node, also those that no open finding calls for, and what blocks each
+    /// Show all playbooks on all nodes and what blocks them, including playbooks that are not triggered
     #[arg(long, requires = "dry_run", conflicts_with = "yes")]
     all: bool,
-    /// Do not ask, and take one action
+    /// Run one action without prompting
     #[arg(short, long)]
     yes: bool,
-    /// With --yes: take every action of the plan, one at a time, until the cluster is well
+    /// With --yes, run the planned actions one at a time until the cluster is healthy
     #[arg(long, requires = "yes")]
     until_well: bool,
-    /// Skip the time for which the playbook's finding must have been open
+    /// Do not wait until the finding has been open for the playbook's `for` duration
     #[arg(long)]
     waive_for: bool,
-    /// Ignore limits and cooldowns; you must type the node's name, or give it by --confirm
+    /// Override rate limits and cooldowns (requires typing the node name, or --confirm)
     #[arg(long)]
     pass_limits: bool,
-    /// The node's name, as your consent to a reboot or to --pass-limits
+    /// Confirm a reboot or --pass-limits with the node name
     #[arg(long, value_name = "NODE")]
     confirm: Option<String>,
-    /// How long to wait for a blocked playbook (without a daemon: 45s), and for the cluster after an action (1m)
+    /// How long to wait for a blocked playbook (45s by default without a daemon) and for recovery after an action (1m
+    /// by default)
     #[arg(long, value_name = "DURATION", value_parser = super::parse_duration)]
     wait: Option<Duration>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
@@ -196,7 +207,10 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
     if let Some(name) = args.playbook.as_deref()
         && !names.contains(&name)
     {
-        return usage_error(format!("no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        return usage_error(format!(
+            "playbook {name} not found; {}",
+            suggest_or_list(name, &names, "the available playbooks are")
+        ));
     }
     for name in [&args.node, &args.confirm].into_iter().flatten() {
         require_node(name, cluster)?;
@@ -206,12 +220,14 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
     }
     if !args.yes && !is_interactive(args) {
         return usage_error(
-            "this is no terminal, so defib cannot ask you. Add --yes to act, or --dry-run to only look".to_owned(),
+            "cannot prompt for confirmation without a terminal. Use --yes to proceed, or --dry-run to only show the \
+             plan"
+                .to_owned(),
         );
     }
     if args.pass_limits && args.confirm.is_none() && !is_interactive(args) {
         return usage_error(
-            "with --pass-limits, defib asks for the node's name, and this is no terminal. Add --confirm NODE"
+            "--pass-limits requires confirmation, but defib cannot prompt without a terminal. Add --confirm NODE"
                 .to_owned(),
         );
     }
@@ -249,8 +265,8 @@ async fn recover_in_process(
     let session = RecoverSession::new(args, client, cluster, true, &command_prefix);
     let recovery = async {
         tokio::select! {
-            exit = session.run() => (exit, "the end of defib recover", false),
-            signal = signals.recv() => (CliExit::Unknown, signal.unwrap_or("a signal"), true),
+            exit = session.run() => (exit, "defib recover finished", false),
+            signal = signals.recv() => (CliExit::Unknown, signal.unwrap_or("signal"), true),
         }
     };
     let (exit, reason, interrupted) = tokio::select! {
@@ -272,7 +288,9 @@ async fn recover_in_process(
     };
     match loop_result {
         Ok(()) if interrupted && session.run_requested.get() => {
-            print_error("defib: interrupted; whether what was begun has helped was not watched: `defib check` looks");
+            print_error(
+                "defib: interrupted before the action was verified; run `defib check` to see the cluster state",
+            );
             Some(exit)
         }
         Ok(()) if interrupted => {
@@ -298,11 +316,11 @@ fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
         Err(error) => {
             print_error_chain(&error);
             let consequence = if let DaemonError::Journal(_) = error {
-                "without a journal nothing is done"
+                "no action can run without a journal"
             } else {
                 "nothing was done"
             };
-            print_error(&format!("defib: {consequence}: `defib check` still works, and shows what you can do by hand"));
+            print_error(&format!("defib: {consequence}. `defib check` still works and shows the manual steps"));
             Some(CliExit::Blocked)
         }
     }
@@ -399,8 +417,12 @@ impl<'a> RecoverSession<'a> {
 
     async fn fetch_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
         let states: Vec<ClusterStateJson> = self.client.get(&format!("status?cluster={}", self.cluster)).await?;
-        let not_watched =
-            || DaemonClientError::Refused(format!("it does not watch {}: {CONFIG_MISMATCH_HINT}", self.cluster));
+        let not_watched = || {
+            DaemonClientError::Refused(format!(
+                "{} is not monitored by this daemon; {CONFIG_MISMATCH_HINT}",
+                self.cluster
+            ))
+        };
         states.into_iter().next().ok_or_else(not_watched)
     }
 

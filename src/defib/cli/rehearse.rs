@@ -32,6 +32,7 @@ use super::{
     shell_quote,
 };
 use crate::daemon::rehearsal::{self, RehearsalConfig, RehearsalEvent, RehearsalResult};
+use crate::wording::pluralize;
 use crate::{compose, file_checks};
 
 /// Default wall-clock duration of a rehearsal.
@@ -48,55 +49,66 @@ const TEXT_INDENT: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib rehearse                          incident-a, in about ten seconds\n  \
-    defib rehearse --list                   all stories, by what people notice\n  \
-    defib rehearse --mode observe           defib only says what it would do\n  \
-    defib rehearse --mode ask               practise `defib approve`\n  \
-    defib rehearse incident-b --keep        with the dashboard, until Ctrl-C\n  \
-    defib rehearse --playbooks DIR          try your own playbooks\n  \
-    defib rehearse vip-lost --notify        with messages to your phone\n  \
-    defib rehearse --speed max --output json | jq .verdict\n\n\
-    Nothing of it is real: a modelled cluster in virtual time, and no figure is a measurement.\n\n\
-    Exit codes: 0 the API works at the end, and defib found what the story is about; 1 otherwise; \
-    2 misuse, or a mistake in a playbook; 4 the rehearsal was stopped early")]
+                  # Simulate incident-a in about ten seconds\n  \
+                  defib rehearse\n\n  \
+                  # List all scenarios, grouped by impact\n  \
+                  defib rehearse --list\n\n  \
+                  # Only report what defib would do\n  \
+                  defib rehearse --mode observe\n\n  \
+                  # Practice approving repairs with `defib approve`\n  \
+                  defib rehearse --mode ask\n\n  \
+                  # Serve the dashboard and keep running until Ctrl-C\n  \
+                  defib rehearse incident-b --keep\n\n  \
+                  # Test your own playbooks\n  \
+                  defib rehearse --playbooks DIR\n\n  \
+                  # Send notifications to your receivers\n  \
+                  defib rehearse vip-lost --notify\n\n  \
+                  # Print the result as JSON\n  \
+                  defib rehearse --speed max --output json | jq .verdict\n\nThe cluster and the clock are simulated, \
+                  so no number is a real measurement.\n\nExit codes:\n  \
+                  0  the API is up at the end, and defib detected the expected problems\n  \
+                  1  the API did not recover, or defib missed an expected problem\n  \
+                  2  usage error or invalid playbook\n  \
+                  4  the rehearsal was interrupted")]
 pub(super) struct RehearseArgs {
-    /// What is rehearsed: incident-a, incident-b, back-off, vip-lost, or any fault (--list)
+    /// Scenario to run, such as incident-a, incident-b, back-off or vip-lost (see --list)
     #[arg(value_name = "STORY", default_value = "incident-a")]
     story: String,
-    /// List everything that can be rehearsed
+    /// List all scenarios
     #[arg(long)]
     list: bool,
-    /// How many virtual seconds pass in a second, or `max` (default: the story takes about ten seconds)
+    /// Simulated seconds per real second, or `max` (by default, a scenario takes about ten seconds)
     #[arg(long, value_name = "N|max", value_parser = parse_speed)]
     speed: Option<RehearsalSpeed>,
-    /// A folder of playbooks that add to the shipped ones, or replace them by name
+    /// Directory of additional playbooks; these override built-in playbooks with the same name
     #[arg(long, value_name = "DIR")]
     playbooks: Option<PathBuf>,
-    /// Whether defib may act on the model. While it asks, time runs no faster than real time, except with --speed max
+    /// Operating mode in the simulation. While defib waits for approval, the simulation slows to real time, except with
+    /// --speed max
     #[arg(long, value_enum, default_value_t = RehearsalModeArg::Act)]
     mode: RehearsalModeArg,
-    /// The same number gives the same rehearsal
+    /// Random seed; the same seed gives the same result
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Keep the journal in this folder, which must be empty or missing; `status` and `history` can read it afterwards
+    /// Keep the journal in this empty or new directory, for use with `status` and `history`
     #[arg(long, value_name = "DIR")]
     journal: Option<PathBuf>,
-    /// Serve the dashboard at this address (with --keep, the default is a free port)
+    /// Serve the dashboard on this address (with --keep, defaults to a free port)
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: Option<SocketAddr>,
-    /// Go on after the end, in real time, until Ctrl-C
+    /// Keep running in real time after the scenario ends, until Ctrl-C
     #[arg(long)]
     keep: bool,
-    /// Send messages about it to the receivers under `notify:` in your defib.yaml. They say REHEARSAL
+    /// Send notifications, marked REHEARSAL, to the receivers under `notify` in your defib.yaml
     #[arg(long)]
     notify: bool,
-    /// Also tell which playbooks are blocked, and by what
+    /// Also show blocked playbooks and what blocks them
     #[arg(long)]
     holds: bool,
-    /// Show every line of the journal instead of the story
+    /// Show every journal entry instead of the condensed timeline
     #[arg(long)]
     all: bool,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
@@ -130,7 +142,7 @@ fn parse_speed(text: &str) -> Result<RehearsalSpeed, String> {
     }
     match text.trim_end_matches('x').parse::<f64>() {
         Ok(factor) if (0.1..=100_000.0).contains(&factor) => Ok(RehearsalSpeed::Factor(factor)),
-        _ => Err("a number from 0.1 to 100000, or max".to_owned()),
+        _ => Err("expected a number from 0.1 to 100000, or max".to_owned()),
     }
 }
 
@@ -142,8 +154,8 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     let Some(story) = scenario::find(name) else {
         let names: Vec<String> = scenario::all().into_iter().map(|story| story.name).collect();
         let hint = did_you_mean(name, names.iter().map(String::as_str));
-        let hint = hint.unwrap_or_else(|| "defib rehearse --list shows all".to_owned());
-        print_error(&format!("defib: no story {name}; {hint}"));
+        let hint = hint.unwrap_or_else(|| "run `defib rehearse --list` to see all scenarios".to_owned());
+        print_error(&format!("defib: scenario {name} not found; {hint}"));
         return CliExit::UsageError;
     };
     let playbooks = match playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, args.playbooks.as_deref()) {
@@ -160,7 +172,7 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     if let Some(address) = args.listen
         && !address.ip().is_loopback()
     {
-        print_error(&format!("defib: {address} is no address of the loopback: --listen 127.0.0.1:PORT"));
+        print_error(&format!("defib: {address} is not a loopback address; use --listen 127.0.0.1:PORT"));
         return CliExit::UsageError;
     }
     let notify = match notify_receivers(args, config) {
@@ -226,7 +238,9 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConf
     };
     if too_fast {
         return Err(
-            "defib: --notify needs --speed 10 or less: a faster outage is over before anybody is told".to_owned()
+            "defib: --notify requires --speed 10 or less; at higher speeds, the outage is over before a notification \
+             is sent"
+                .to_owned(),
         );
     }
     let config = defib_config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
@@ -237,7 +251,10 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConf
         }
     }
     if receivers.is_empty() {
-        return Err(format!("defib: {} names no receiver that people read under `notify:`", file.display()));
+        return Err(format!(
+            "defib: {} has no suitable receiver under `notify` (rehearsals skip heartbeats and Alertmanager)",
+            file.display()
+        ));
     }
     Ok(receivers)
 }
@@ -263,7 +280,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     };
     let result = runtime.block_on(rehearsal::run_rehearsal(rehearsal.clone(), |at, event| match event {
         RehearsalEvent::Listening(address) => {
-            printer.print_raw(&format!("       the dashboard: http://{address}/ (it says that it is a model, too)"));
+            printer.print_raw(&format!("Simulation dashboard: http://{address}/\n"));
         }
         RehearsalEvent::Finished(played) => printer.verdict = Some(printer.finish(rehearsal, played, dir)),
         RehearsalEvent::Proposed(run) => printer.pending_proposal = Some(run.to_owned()),
@@ -364,10 +381,8 @@ impl RehearsalPrinter {
                 print_timeline_entry(&entry, &self.command_prefix);
             }
         }
-        let line = format!(
-            "{}  defib    proposes {proposal}, and waits for you. Type this in a second terminal:",
-            format_elapsed(at)
-        );
+        let line =
+            format!("{}  defib    {proposal} needs approval. Run this in a second terminal:", format_elapsed(at));
         wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
         print_styled(&format!("\n       {} approve {run}\n", self.command_prefix));
     }
@@ -384,8 +399,8 @@ impl RehearsalPrinter {
             && let Some(timeline) = &mut self.timeline
         {
             timeline.drain_all().iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
-            let hidden = timeline.omitted;
-            self.print_raw(&format!("{:>9}  ({hidden} smaller events are not shown; --all shows them)", ""));
+            let hidden = pluralize(timeline.omitted, "minor event");
+            self.print_raw(&format!("{:>9}  ({hidden} hidden; use --all to show everything)", ""));
         }
         // A finished simulation takes no commands, and its directory may be gone. Show the steps for a real cluster.
         for line in verdict.render(if rehearsal.keep { &self.command_prefix } else { "defib" }) {
@@ -393,10 +408,10 @@ impl RehearsalPrinter {
         }
         if rehearsal.keep {
             let config = shell_quote(&dir.config_path());
-            self.print_raw("\nMODEL  it goes on, a second a second, until Ctrl-C");
-            self.print_raw(&format!("       defib --config {config} top"));
-            self.print_raw(&format!("       defib --config {config} explain"));
-            self.print_raw(&format!("       defib --config {config} dashboard"));
+            self.print_raw("\nThe simulation continues in real time until you press Ctrl-C. Try:");
+            self.print_raw(&format!("  defib --config {config} top"));
+            self.print_raw(&format!("  defib --config {config} explain"));
+            self.print_raw(&format!("  defib --config {config} dashboard"));
         }
         verdict
     }
@@ -409,7 +424,8 @@ impl RehearsalPrinter {
 
     fn emit_line(&mut self, at: UnixMs, source: &str, text: &str) {
         if self.is_text {
-            let line = format!("{}  {source} | {text}", format_elapsed(at));
+            let actor = if source == "model" { "cluster" } else { source };
+            let line = format!("{}  {actor:<7}  {text}", format_elapsed(at));
             wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
         } else if self.lines.len() < MAX_JSON_LINES {
             let since = rehearsal::since_first_cue(at);
@@ -436,27 +452,29 @@ fn format_elapsed(at: UnixMs) -> String {
 
 fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String> {
     let Scenario { name, description, .. } = &rehearsal.story;
-    let speed =
-        rehearsal.speed.map_or("as fast as it goes".to_owned(), |speed| format!("{speed} virtual seconds a second"));
+    let speed = rehearsal.speed.map_or("maximum speed".to_owned(), |speed| format!("{speed}x speed"));
     let mode = rehearsal.settings.mode;
     let seed = rehearsal.seed;
-    let text = [
-        format!("MODEL  {name}: {description}."),
-        "       Three modelled nodes in virtual time, watched by the real program. No figure is a measurement."
-            .to_owned(),
-        format!("       Mode {mode}, seed {seed}, {speed}. Times count from the first fault."),
-        "       Here all playbooks are allowed, also unproven ones. On your cluster only those run that you allow."
+    let paragraphs = [
+        format!("SIMULATION  {name}: {description}."),
+        "defib is running against a simulated three-node cluster, so no number is a real measurement. All playbooks \
+         are allowed here, including unproven ones. On your cluster, defib runs only the playbooks that you allow."
             .to_owned(),
     ];
-    let mut lines: Vec<String> = text.iter().flat_map(|line| wrap(line, 7, COLUMNS)).collect();
-    if mode == OperatingMode::Ask && rehearsal.speed.is_some() {
-        lines.push("       While defib waits for your approval, a second takes a second.".to_owned());
+    let mut lines = Vec::new();
+    for paragraph in &paragraphs {
+        lines.extend(wrap(paragraph, 0, COLUMNS));
+        lines.push(String::new());
     }
-    lines.push("       While it runs, you can type in a second terminal:".to_owned());
-    lines.push(format!("       defib --config {} top", shell_quote(&dir.config_path())));
-    lines.push("       Slower, and with files that stay:".to_owned());
-    lines.push(format!("       defib rehearse {name} --speed 10 --journal DIR\n"));
-    lines.push("The cluster is healthy at first. The first fault comes in a few seconds.\n".to_owned());
+    lines.push("To watch it live, run this in a second terminal:".to_owned());
+    lines.push(format!("  defib --config {} top", shell_quote(&dir.config_path())));
+    lines.push("To slow it down and keep the journal:".to_owned());
+    lines.push(format!("  defib rehearse {name} --speed 10 --journal DIR\n"));
+    lines.push(format!("Running in mode {mode} at {speed} (seed {seed})."));
+    if mode == OperatingMode::Ask && rehearsal.speed.is_some() {
+        lines.push("The simulation slows to real time while defib waits for your approval.".to_owned());
+    }
+    lines.push("The cluster starts healthy. Times are relative to the first fault.\n".to_owned());
     lines
 }
 
@@ -473,9 +491,12 @@ impl RehearsalDir {
             Some(path) => std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?,
             None => std::env::temp_dir().join(format!("defib-rehearsal-{}", std::process::id())),
         };
-        let to_message = |error: std::io::Error| format!("cannot keep the journal in {}: {error}", path.display());
+        let to_message = |error: std::io::Error| format!("cannot create the journal in {}: {error}", path.display());
         if !is_temporary && path.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
-            return Err(format!("{} is not empty: a model's journal lies alone; name another folder", path.display()));
+            return Err(format!(
+                "{} is not empty; a rehearsal needs an empty directory for its journal",
+                path.display()
+            ));
         }
         std::fs::DirBuilder::new().recursive(!is_temporary).mode(0o700).create(&path).map_err(to_message)?;
         let dir = RehearsalDir { path, is_temporary };
@@ -503,8 +524,8 @@ impl Drop for RehearsalDir {
 fn render_config(args: &RehearseArgs, allowed: &[String]) -> Result<String, String> {
     let mode = OperatingMode::from(args.mode);
     let mut text = format!(
-        "# Written by `defib rehearse`: the way to a model's journal, for status and history, and for explain while it goes on. Nothing in it is real.\n\
-         mode: {mode}\njournal: .\n"
+        "# Generated by `defib rehearse` for a simulated cluster. Use it with status and history, or with explain \
+         while the rehearsal is running.\nmode: {mode}\njournal: .\n"
     );
     if let Some(playbooks) = &args.playbooks {
         let absolute = |dir: &Path| std::path::absolute(dir).map_err(|error| format!("{}: {error}", dir.display()));

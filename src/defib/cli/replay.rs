@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_sentence};
 use crate::daemon::replay::{self, DecisionDiff, ReplayDecision, ReplayResult};
+use crate::wording::pluralize;
 
 /// The configuration key of the limit on rebooted machines.
 const DISRUPTIVE_KEY: &str = "disruptive";
@@ -28,31 +29,40 @@ const SIDE_WIDTH: usize = 48;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib replay /var/lib/defib/journal/recordings/prod-I-7-20260217T031500Z.recording\n  \
-    defib replay prod-I-7-*.recording --playbooks mine/\n  \
-    defib replay prod-I-7-*.recording --set restart-kubelet.per-cluster='2 per 6h' --set restart-kubelet.for=2m\n  \
-    defib replay prod-I-7-*.recording --set disruptive.per-node='1 per 24h'\n  \
-    defib replay prod-I-7-*.recording --set etcd-slow-disk.fsync-from=50ms\n  \
-    defib replay prod-I-7-*.recording --mode act --arm restart-kubelet\n\n\
-    Exit codes: 0 no action differs, 1 one does, 2 misuse, or a file that cannot be read")]
+                  # Replay a recording with its original settings\n  \
+                  defib replay /var/lib/defib/journal/recordings/prod-I-7-20260217T031500Z.recording\n\n  \
+                  # Use your own playbooks\n  \
+                  defib replay prod-I-7-*.recording --playbooks mine/\n\n  \
+                  # Change a playbook's rate limit and trigger delay\n  \
+                  defib replay prod-I-7-*.recording --set restart-kubelet.per-cluster='2 per 6h' --set \
+                  restart-kubelet.for=2m\n\n  \
+                  # Change the limit on disruptive actions\n  \
+                  defib replay prod-I-7-*.recording --set disruptive.per-node='1 per 24h'\n\n  \
+                  # Change a finding's threshold\n  \
+                  defib replay prod-I-7-*.recording --set etcd-slow-disk.fsync-from=50ms\n\n  \
+                  # Switch to mode act and allow a playbook\n  \
+                  defib replay prod-I-7-*.recording --mode act --arm restart-kubelet\n\nExit codes:\n  \
+                  0  all actions match the recording\n  \
+                  1  an action differs\n  \
+                  2  usage error or unreadable file")]
 pub(super) struct ReplayArgs {
-    /// The recording
+    /// Path to the recording
     file: PathBuf,
-    /// A folder of playbooks that add to the recorded ones, or replace those of the same name
+    /// Directory of additional playbooks; these override recorded playbooks with the same name
     #[arg(long, value_name = "DIR")]
     playbooks: Option<PathBuf>,
-    /// Change one figure: of a playbook (for, per-node, per-cluster, cooldown, veto), of a finding (its thresholds,
-    /// opens-after, closes-after) or of disruptive, the limit on machines taken down (per-node, per-fleet), written as
-    /// in their files; a playbook that could not be read so is refused here, too
+    /// Override a setting of a playbook (for, per-node, per-cluster, cooldown, veto), a finding (its thresholds,
+    /// opens-after, closes-after) or the `disruptive` limit on taking nodes offline (per-node, per-fleet). Values use
+    /// the same syntax and validation as in the files
     #[arg(long, value_name = "NAME.KEY=VALUE")]
     set: Vec<String>,
-    /// The mode, in place of the recorded one
+    /// Override the recorded mode
     #[arg(long, value_parser = parse_mode, value_name = "MODE")]
     mode: Option<OperatingMode>,
-    /// Arm this playbook, too
+    /// Also allow this playbook
     #[arg(long, value_name = "PLAYBOOK")]
     arm: Vec<String>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
@@ -61,7 +71,7 @@ fn parse_mode(text: &str) -> Result<OperatingMode, String> {
     let known = [OperatingMode::Observe, OperatingMode::Ask, OperatingMode::Act]
         .into_iter()
         .find(|mode| mode.to_string() == text);
-    known.ok_or_else(|| "there are observe, ask and act".to_owned())
+    known.ok_or_else(|| "expected observe, ask or act".to_owned())
 }
 
 pub(super) fn main(args: &ReplayArgs) -> CliExit {
@@ -139,7 +149,7 @@ fn apply_overrides(
     if let Some(mode) = args.mode
         && mode != header.mode
     {
-        changes.push(format!("mode {mode} in place of {}", header.mode));
+        changes.push(format!("mode {mode} instead of {}", header.mode));
         settings.mode = mode;
     }
     changes.extend(override_allowed_playbooks(args, &playbooks, &mut settings));
@@ -154,9 +164,9 @@ fn describe_playbook_changes(header: &RecordingHeader, playbooks: &[Playbook]) -
     let mut changes = Vec::new();
     for playbook in playbooks {
         match header.playbooks.iter().find(|(name, _)| *name == playbook.name) {
-            None => changes.push(format!("playbook {} is new", playbook.name)),
+            None => changes.push(format!("playbook {} was added", playbook.name)),
             Some((_, text)) if *text != playbook.source => {
-                changes.push(format!("playbook {} is another", playbook.name));
+                changes.push(format!("playbook {} was modified", playbook.name));
             }
             Some(_) => {}
         }
@@ -177,7 +187,7 @@ fn override_allowed_playbooks(args: &ReplayArgs, playbooks: &[Playbook], setting
         let is_superseded = |candidate: &&Playbook| playbook::superseded_by(playbooks, candidate).is_some();
         for name in playbooks.iter().filter(is_superseded).map(|candidate| &candidate.name) {
             if args.playbooks.is_some() && cluster.allowed_playbooks.remove(name) {
-                changes.push(format!("{name} steps back"));
+                changes.push(format!("{name} is superseded by a custom playbook"));
             }
         }
     }
@@ -207,71 +217,74 @@ fn apply_assignment(
 ) -> Result<String, String> {
     let parts = assignment.split_once('=').and_then(|(path, value)| Some((path.rsplit_once('.')?, value)));
     let Some(((name, key), value)) = parts else {
-        return Err(format!("defib: --set {assignment:?} is not NAME.KEY=VALUE, such as restart-kubelet.for=2m"));
+        return Err(format!(
+            "defib: invalid --set {assignment:?}; expected NAME.KEY=VALUE, such as restart-kubelet.for=2m"
+        ));
     };
     if name == DISRUPTIVE_KEY {
         override_disruptive_limit(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
-        return Ok(format!("{name}: {key} is {value}"));
+        return Ok(format!("{name}.{key} is {value}"));
     }
     if let Some(rule) = diagnosis::find_rule(name) {
         set_threshold(thresholds, rule, key, value).map_err(|problem| format!("defib: --set {problem}"))?;
-        return Ok(format!("{name}: {key} is {value}"));
+        return Ok(format!("{name}.{key} is {value}"));
     }
     let names: Vec<String> = playbooks.iter().map(|playbook| playbook.name.clone()).collect();
     let Some(playbook) = playbooks.iter_mut().find(|playbook| playbook.name == name) else {
         return Err(unknown_name_message(name, &names.iter().map(String::as_str).collect::<Vec<_>>()));
     };
     playbook::override_setting(playbook, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
-    Ok(format!("{name}: {key} is {value}"))
+    Ok(format!("{name}.{key} is {value}"))
 }
 
 fn unknown_name_message(name: &str, names: &[&str]) -> String {
-    let list_names = || format!("there are {DISRUPTIVE_KEY} and the playbooks {}", names.join(", "));
+    let list_names = || format!("use a finding, {DISRUPTIVE_KEY} or one of the playbooks {}", names.join(", "));
     let hint = did_you_mean(name, names.iter().copied()).unwrap_or_else(list_names);
-    format!("defib: no playbook {name} in the recording, and no finding; {hint}")
+    format!("defib: {name} is neither a playbook in the recording nor a finding; {hint}")
 }
 
 fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult) {
     let header = &recording.header;
     let time = |now: ClockReading| wall_clock::format_time(now.wall.0);
-    let nodes = header.settings.cluster.nodes.len();
+    let nodes = pluralize(header.settings.cluster.nodes.len(), "node");
     if header.model {
         print_line(SIMULATION_NOTICE);
     }
     print_sentence(&format!(
-        "{} of {}: {nodes} nodes, mode {}, recorded by defib {}",
+        "{} in {} ({nodes}, mode {}), recorded by defib {}",
         header.incident, header.cluster, header.mode, header.version
     ));
     let before = header.opened_at.mono.since(header.begins_at.mono);
     print_sentence(&format!(
-        "begins {}, {} before the incident{}",
+        "starts at {}, {} before the incident{}",
         wall_clock::format_date_time(header.begins_at.wall.0),
         HumanDuration(before),
-        if header.from_start { ", with the program" } else { "" }
+        if header.from_start { " (at daemon startup)" } else { "" }
     ));
     match changes {
-        [] => print_sentence("nothing is changed"),
+        [] => print_sentence("no settings changed"),
         changes => changes.iter().for_each(|change| print_sentence(&format!("changed: {change}"))),
     }
     if let Some(guard) = played.skipped_guard {
         print_sentence(&format!(
-            "an older defib recorded this, and asked less: the guard {guard} is left out, and before an action the newest answers count as fresh"
+            "this recording is from an older version of defib that collected less data, so the safety check {guard} \
+             is skipped and the latest probe results before an action count as fresh"
         ));
     }
     for (at, action) in &played.matching_actions {
-        print_sentence(&format!("  {} {}: then and now", time(*at), describe_action(action)));
+        print_sentence(&format!("  {} {} (same as recorded)", time(*at), describe_action(action)));
     }
     let length = played.until.mono.since(header.begins_at.mono);
     if let Some(DecisionDiff { at, recorded: then, replayed: now }) = &played.action_diff {
-        print_sentence(&format!("  {} differs", time(*at)));
-        let sides = [("then", describe_decision(then)), ("now", describe_decision(now))];
+        print_sentence(&format!("  {} first difference", time(*at)));
+        let sides = [("recorded", describe_decision(then)), ("replayed", describe_decision(now))];
         if terminal_columns() >= 2 * SIDE_WIDTH + 4 {
             render_side_by_side(&sides).iter().for_each(|line| print_line(line));
         } else {
             render_stacked(&sides).iter().for_each(|line| print_sentence(line));
         }
         print_sentence(&format!(
-            "played {} of it; from here on the recorded answers no longer fit",
+            "replayed {}; stopped here because the recorded probe results no longer apply",
             HumanDuration(length)
         ));
         if changes.is_empty() {
@@ -280,28 +293,29 @@ fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult
         return;
     }
     let summary = match played.matching_actions.len() {
-        0 => "nothing was done, then or now".to_owned(),
-        1 => "the one action is the same".to_owned(),
-        count => format!("all {count} actions are the same"),
+        0 => "no actions in the recording or the replay".to_owned(),
+        1 => "the only action matches the recording".to_owned(),
+        count => format!("all {count} actions match the recording"),
     };
-    print_sentence(&format!("played {}: {summary}", HumanDuration(length)));
+    print_sentence(&format!("replayed {}; {summary}", HumanDuration(length)));
     match &played.row_diff {
-        Some(row) => print_sentence(&format!("from {} on, findings or blocks differ", time(row.at))),
-        None => print_sentence(&format!("the account is the same, row by row ({} rows)", played.matching_rows)),
+        Some(row) => print_sentence(&format!("findings or blockers differ from {} onward", time(row.at))),
+        None => print_sentence(&format!("the journal matches row by row ({} compared)", played.matching_rows)),
     }
     match &recording.end_reason {
-        Some(reason) => print_sentence(&format!("the recording ends here: {reason}")),
-        None => print_sentence("the recording ends early: its defib died, or its disk was full"),
+        Some(reason) => print_sentence(&format!("end of recording: {reason}")),
+        None => print_sentence("the recording is incomplete; defib was terminated or its disk was full"),
     }
 }
 
 /// Why an action can differ although no setting was changed.
 fn explain_unexpected_difference(header: &RecordingHeader) -> &'static str {
     if header.from_start && !header.network_checks.is_empty() {
-        "no setting was changed: this version of defib decides differently from the one that recorded this"
+        "no settings were changed, so this version of defib decides differently than the version that made the \
+         recording"
     } else {
-        "no setting was changed: either this version of defib decides differently, or the decision depended on \
-         something that is not recorded (earlier probes, or other clusters)"
+        "no settings were changed. Either this version of defib decides differently, or the decision depended on \
+         data that is not in the recording (earlier probes or other clusters)"
     }
 }
 
@@ -316,13 +330,13 @@ fn describe_decision(decision: &ReplayDecision) -> (String, Vec<String>) {
             (describe_action(action), passed.iter().map(|(check, text)| format!("{check}: {text}")).collect())
         }
         ReplayDecision::Blocked(blockers) if blockers.is_empty() => {
-            ("nothing called for anything".to_owned(), Vec::new())
+            ("no playbook was triggered".to_owned(), Vec::new())
         }
         ReplayDecision::Blocked(blockers) => {
             let describe = |(check, text, unblock): &(String, String, String)| format!("{check}: {text}; {unblock}");
-            ("held".to_owned(), blockers.iter().map(describe).collect())
+            ("blocked".to_owned(), blockers.iter().map(describe).collect())
         }
-        ReplayDecision::NoSuchPlaybook(playbook) => (format!("there is no playbook {playbook}"), Vec::new()),
+        ReplayDecision::NoSuchPlaybook(playbook) => (format!("playbook {playbook} not found"), Vec::new()),
     }
 }
 
@@ -331,15 +345,15 @@ type DecisionPair = [(&'static str, (String, Vec<String>)); 2];
 fn render_stacked(sides: &DecisionPair) -> Vec<String> {
     let mut lines = Vec::new();
     for (label, (summary, checks)) in sides {
-        lines.push(format!("    {label:<5} {summary}"));
-        lines.extend(checks.iter().map(|check| format!("            {check}")));
+        lines.push(format!("    {label:<9} {summary}"));
+        lines.extend(checks.iter().map(|check| format!("                {check}")));
     }
     lines
 }
 
 fn render_side_by_side(sides: &DecisionPair) -> Vec<String> {
     let [left, right] = sides.each_ref().map(|(label, (summary, checks))| {
-        let first = wrap(&format!("{label:<5} {summary}"), 6, SIDE_WIDTH);
+        let first = wrap(&format!("{label:<9} {summary}"), 10, SIDE_WIDTH);
         let rest = checks.iter().flat_map(|check| wrap(&format!("  {check}"), 4, SIDE_WIDTH));
         first.into_iter().chain(rest).collect::<Vec<_>>()
     });

@@ -21,7 +21,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
     let unreadable = credentials::report_credential_faults(&config);
     if !unreadable.is_empty() && config.mode != OperatingMode::Observe {
         print_error(&format!(
-            "defib: {}: only observed until that is mended; nothing is started there by itself",
+            "defib: only observing {} until the credentials are fixed; no playbook will run there automatically",
             Vec::from_iter(unreadable).join(", ")
         ));
     }
@@ -68,7 +68,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
 fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::debug!(%error, "the limit on open files stays as it is");
+        tracing::debug!(%error, "failed to raise the open file limit");
     }
 }
 

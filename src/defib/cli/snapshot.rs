@@ -19,19 +19,23 @@ use super::{CliExit, build_runtime, print_error, print_error_chain, print_line, 
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib snapshot\n  \
-    defib snapshot --cluster prod --node cp2 prod.db\n\n\
-    It holds every secret of the cluster: it is readable by its owner alone. \
-    It is what etcd sends, as `etcdctl snapshot\n\
-    save` keeps it, hash included; restoring it with `etcdutl` is yours, and was not tried here.\n\n\
-    Exit codes: 0 saved, 2 misuse, 4 no member can be asked or it could not be saved")]
+                  # Save a snapshot to the current directory\n  \
+                  defib snapshot\n\n  \
+                  # Save a snapshot from a specific member\n  \
+                  defib snapshot --cluster prod --node cp2 prod.db\n\nThe snapshot contains every Secret in the \
+                  cluster, so only its owner can read the file. The format is the same as that of `etcdctl snapshot \
+                  save`, including the hash. defib does not restore snapshots, and restoring one with `etcdutl` has \
+                  not been tested.\n\nExit codes:\n  \
+                  0  snapshot saved\n  \
+                  2  usage error\n  \
+                  4  no etcd member is available, or the snapshot could not be saved")]
 pub(super) struct SnapshotArgs {
-    /// Where it is saved; without it `CLUSTER-TIME.db` in this folder. No file is written over
+    /// Output file (default: `CLUSTER-TIME.db` in the current directory). Existing files are never overwritten
     file: Option<PathBuf>,
-    /// Of this cluster; needed where there are several
+    /// Cluster name (required if multiple clusters are configured)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Of this node's member, whatever it says of itself
+    /// Use the etcd member on this node, regardless of its status
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
 }
@@ -50,7 +54,7 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
     }
     let Some(credential) = &cluster.etcd else {
         print_error(&format!(
-            "defib: {} has no certificate for etcd, and a snapshot needs one; give the cluster the key `etcd`",
+            "defib: a snapshot requires an etcd client certificate; add the `etcd` key to cluster {}",
             cluster.name
         ));
         return CliExit::UsageError;
@@ -68,21 +72,21 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
         let member = EtcdMemberClient::new(Arc::clone(credential), SocketAddr::new(node.address, cluster.ports.etcd));
         match member.status(STATUS_TIMEOUT).await {
             Ok(status) => members.push((&node.name, member, status)),
-            Err(error) => print_error(&format!("defib: {} is left out: {error}", node.name)),
+            Err(error) => print_error(&format!("defib: skipping {} ({error})", node.name)),
         }
     }
     let statuses: Vec<_> = members.iter().map(|(_, _, status)| status).collect();
     let node_requested = args.node.is_some() && !members.is_empty();
     let source = if node_requested { Some(0) } else { snapshot::select_source_member(&statuses) };
     let Some((name, member, status)) = source.map(|index| &members[index]) else {
-        print_error(&format!("defib: no member of {} can give a snapshot", cluster.name));
+        print_error(&format!("defib: no etcd member in {} can provide a snapshot", cluster.name));
         return CliExit::Unknown;
     };
     for member_error in &status.errors {
-        print_error(&format!("defib: {name} complains: {member_error}"));
+        print_error(&format!("defib: etcd on {name} reports an error ({member_error})"));
     }
     if status.leader == 0 {
-        print_error(&format!("defib: {name} follows no leader: another member may have what it lacks"));
+        print_error(&format!("defib: etcd on {name} has no leader, so another member may have newer data"));
     }
     let file = args
         .file
@@ -92,7 +96,7 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
         Ok(saved) => {
             let bytes = saved.bytes;
             let sha256 = saved.sha256;
-            print_line(&format!("{}: {bytes} bytes of {name}, checked against SHA-256 {sha256}", file.display()));
+            print_line(&format!("saved {} from {name} ({bytes} bytes, verified SHA-256 {sha256})", file.display()));
             CliExit::Success
         }
         Err(error) => {

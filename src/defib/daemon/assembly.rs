@@ -77,7 +77,10 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
         let hub = Arc::new(hub);
         let servers = match start_servers(&hub, journal_dir, listening, journal.is_ok()) {
             Err(error) if simulated => {
-                tracing::warn!(error = format_error_chain(&error), "nobody can ask this rehearsal anything");
+                tracing::warn!(
+                    error = format_error_chain(&error),
+                    "cannot start the servers for this rehearsal, so other commands cannot query it"
+                );
                 ServerThreads::default()
             }
             servers => servers?,

@@ -19,6 +19,8 @@ use defib_system::clock::Clock;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
+use crate::wording::pluralize;
+
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a failed snapshot. If the schedule is shorter, that is the wait.
 const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
@@ -72,12 +74,12 @@ async fn run_schedule(
         let cluster = snapshots.cluster();
         match result {
             Ok(text) => {
-                tracing::info!(cluster, "snapshot: {text}");
+                tracing::info!(cluster, "etcd snapshot saved: {text}");
                 snapshots.record_result(None);
                 failed_at = None;
             }
             Err(reason) => {
-                tracing::warn!(cluster, "no snapshot: {reason}");
+                tracing::warn!(cluster, "etcd snapshot failed: {reason}");
                 snapshots.record_result(Some(reason));
                 failed_at = Some(clock.tick());
             }
@@ -113,7 +115,7 @@ async fn take_snapshot(
     let source = snapshot::select_source_member(&statuses).and_then(|index| responding.get(index));
     let Some((name, member, _)) = source else {
         let reason = if unresponsive.is_empty() { String::new() } else { format!(" ({})", unresponsive.join("; ")) };
-        return Err(format!("no member of etcd can give one{reason}"));
+        return Err(format!("no etcd member can provide a snapshot{reason}"));
     };
     let dir = Arc::clone(snapshots);
     let file =
@@ -121,8 +123,9 @@ async fn take_snapshot(
     let saved = snapshot::save_snapshot(member, &file).await.map_err(|error| format_error_chain(&error))?;
     let dir = Arc::clone(snapshots);
     let pruned = run_blocking(move || dir.prune().map_err(|error| dir_error_message(&dir, &error))).await?;
-    let pruned_note = if pruned == 0 { String::new() } else { format!("; {pruned} old ones are gone") };
-    Ok(format!("{} bytes of {name} in {}{pruned_note}", saved.bytes, file.display()))
+    let pruned_note =
+        if pruned == 0 { String::new() } else { format!("; pruned {}", pluralize(pruned, "old snapshot")) };
+    Ok(format!("wrote {} bytes from {name} to {}{pruned_note}", saved.bytes, file.display()))
 }
 
 fn dir_error_message(snapshots: &SnapshotDirectory, error: &std::io::Error) -> String {

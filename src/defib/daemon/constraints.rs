@@ -76,11 +76,11 @@ impl ConstraintStore {
         successors::inherit(&mut self.saved, successors);
         for ClusterSuccessor { from, to, nodes, .. } in &successors.successors {
             if from != to {
-                tracing::warn!("the pauses, limits and stops of {from} now bind {to}");
+                tracing::warn!("the pauses, rate limits and stops of {from} now apply to {to}");
             }
             for (old_name, names) in nodes {
                 for new_name in names.iter().filter(|new_name| *new_name != old_name) {
-                    tracing::warn!("{to}: the limits and stops of {old_name} now bind {new_name}");
+                    tracing::warn!("{to}: the rate limits and stops of {old_name} now apply to {new_name}");
                 }
             }
         }

@@ -8,6 +8,7 @@ use defib_presentation::api::WatchedCluster;
 use defib_presentation::hub::HubSettings;
 
 use crate::compose;
+use crate::wording::pluralize;
 
 pub(super) fn hub_settings(config: &Config, settings: &FleetSettings, without_journal: Option<String>) -> HubSettings {
     let allowed =
@@ -49,11 +50,11 @@ pub(super) fn start_record(settings: &FleetSettings) -> StartBody {
     }
 }
 
-/// `prod (3 nodes, vip 192.0.2.100:6443)`.
+/// `prod (3 nodes, VIP 192.0.2.100:6443)`.
 pub(super) fn describe_cluster(cluster: &ClusterConfig) -> String {
     let vip = match &cluster.vip {
-        Some(vip) => format!("vip {vip}"),
-        None => "no vip".to_owned(),
+        Some(vip) => format!("VIP {vip}"),
+        None => "no VIP".to_owned(),
     };
-    format!("{} ({} nodes, {vip})", cluster.name, cluster.nodes.len())
+    format!("{} ({}, {vip})", cluster.name, pluralize(cluster.nodes.len(), "node"))
 }

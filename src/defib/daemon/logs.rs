@@ -85,7 +85,7 @@ async fn archive_until_rename(
         let task = tokio::task::spawn_blocking(move || (archiver.archive(&open, now_ms), archiver));
         let (result, returned) = task.await.ok()?;
         if !failed && let Err(error) = &result {
-            tracing::error!(%error, "the log lines of an incident cannot be kept");
+            tracing::error!(%error, "failed to archive the logs of an incident");
         }
         archiver = returned;
         failed = result.is_err();

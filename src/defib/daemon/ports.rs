@@ -224,7 +224,7 @@ impl<O> DaemonPorts<O> {
         if !batch.outcomes.is_empty() {
             self.append(batch);
         }
-        self.log_lifecycle(RecordBody::Stop(TextBody { text: format!("ended by {reason}") }), clock);
+        self.log_lifecycle(RecordBody::Stop(TextBody { text: format!("shut down ({reason})") }), clock);
     }
 }
 
@@ -240,10 +240,10 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
             // `notify` sends messages to people; these lines are for people who only read the log.
             match record {
                 JournalRecord::Run { run, state: RunOutcome::Failed | RunOutcome::Recurred, text, .. } => {
-                    tracing::error!(cluster = batch.cluster, run, "{text}; a person is needed");
+                    tracing::error!(cluster = batch.cluster, run, "{text}; operator action is required");
                 }
                 JournalRecord::Harm(harm) => {
-                    tracing::error!(cluster = batch.cluster, run = harm.run, "{harm}; a person is needed");
+                    tracing::error!(cluster = batch.cluster, run = harm.run, "{harm}; operator action is required");
                 }
                 _ => {}
             }
@@ -268,7 +268,9 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
         let id = batch.id;
         let acknowledge = move |result: Result<(), String>| {
             if ack_tx.try_send(EngineEvent::BatchStored { cluster, batch: id, result }).is_err() {
-                tracing::error!("the loop takes no answer of the journal: it has ended or is stuck");
+                tracing::error!(
+                    "cannot deliver a journal acknowledgment because the main loop has stopped or is stuck"
+                );
             }
         };
         match &self.journal {
@@ -336,7 +338,7 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
 /// Logs a rejected batch. If the journal was removed or replaced, requests a restart, which is the only way to read the
 /// new one.
 fn handle_write_error(error: &JournalError, replaced: &Notify) {
-    tracing::error!(error = format_error_chain(error), "the journal did not take what it was told");
+    tracing::error!(error = format_error_chain(error), "failed to write to the journal");
     if error.requires_restart() {
         replaced.notify_one();
     }

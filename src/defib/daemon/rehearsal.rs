@@ -196,7 +196,7 @@ pub async fn run_rehearsal(
         notifier.abort();
     }
     let mut driver = simulation.driver;
-    driver.ports.write_shutdown(signal.unwrap_or("the end of the story"), ShutdownOutcomes::default(), clock);
+    driver.ports.write_shutdown(signal.unwrap_or("end of the scenario"), ShutdownOutcomes::default(), clock);
     close_journal(driver);
     Ok(())
 }
@@ -317,7 +317,7 @@ impl SimulationLoop<'_> {
         for step in steps {
             let executed = self.world.start_step(&step);
             if executed.action.class() > ActionClass::Harmless {
-                let text = format!("DO    {} on {}, by {}", executed.action, executed.node, executed.id);
+                let text = format!("DO    {} on {} ({})", executed.action, executed.node, executed.id);
                 on_event(now, RehearsalEvent::Action(&text));
             }
         }
@@ -396,7 +396,7 @@ fn start_record(rehearsal: &RehearsalConfig) -> StartBody {
     let clusters = settings
         .clusters
         .iter()
-        .map(|(name, cluster)| format!("{name} ({} nodes, vip {SIMULATED_VIP})", cluster.nodes.len()));
+        .map(|(name, cluster)| format!("{name} ({} nodes, VIP {SIMULATED_VIP})", cluster.nodes.len()));
     StartBody {
         model: true,
         scenario: Some(rehearsal.story.name.to_owned()),

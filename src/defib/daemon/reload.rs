@@ -57,7 +57,7 @@ pub(super) async fn serve_reload_requests(
     while let Some(ReloadRequest { by: requested_by, reply_tx }) = requests.recv().await {
         let old = Arc::clone(&current.borrow());
         let result = tokio::task::spawn_blocking(move || read_and_validate(&old)).await;
-        let result = result.unwrap_or_else(|error| Err(vec![format!("it could not be read: {error}")]));
+        let result = result.unwrap_or_else(|error| Err(vec![format!("failed to read the configuration: {error}")]));
         if attempt_tx.send(ReloadAttempt { result, requested_by, reply_tx }).await.is_err() {
             return;
         }
@@ -69,11 +69,12 @@ fn read_and_validate(old: &LoadedConfig) -> Result<(LoadedConfig, Vec<String>), 
     let file = &old.config.file;
     // Without this check, systemd's copy would be read, and the next start would find no file.
     if matches!(file.try_exists(), Ok(false)) {
-        return Err(vec![format!("{}: there is no such file. Put it back before you restart defib", file.display())]);
+        return Err(vec![format!("{} does not exist. Restore it before you restart defib", file.display())]);
     }
     if file::uses_startup_copy(file) {
         return Err(vec![format!(
-            "{}: defib's user may not read it, and has only the copy that systemd made at the start. Run `systemctl restart defib`",
+            "the defib user cannot read {} and only has the copy that systemd made at startup. Run `systemctl \
+             restart defib`",
             file.display()
         )]);
     }
@@ -117,9 +118,9 @@ fn list_playbook_changes(old: &[Playbook], new: &[Playbook]) -> Vec<String> {
     for name in names {
         match (source_of(old, name), source_of(new, name)) {
             (before, after) if before == after => {}
-            (None, _) => changes.push(format!("playbook {name}: new")),
-            (_, None) => changes.push(format!("playbook {name}: removed")),
-            _ => changes.push(format!("playbook {name}: changed")),
+            (None, _) => changes.push(format!("playbook {name} added")),
+            (_, None) => changes.push(format!("playbook {name} removed")),
+            _ => changes.push(format!("playbook {name} changed")),
         }
     }
     changes
@@ -195,20 +196,22 @@ impl ConfigManager {
         };
         match applied {
             Ok(changes) if changes.is_empty() => {
-                let text = format!("nothing has changed in {file} since it was loaded");
+                let text = format!("{file} has not changed since it was loaded");
                 drop(reply_tx.send(CommandReply::NothingToDo(text)));
             }
             Ok(changes) => {
-                let text = format!("{file} is loaded:\n  {}", changes.join("\n  "));
+                let text = format!("reloaded {file}:\n  {}", changes.join("\n  "));
                 driver.ports.log_lifecycle_then(to_record(changes, false), clock, move |written| {
-                    let note = written.err().map(|reason| format!("\nThe journal has no record of this: {reason}"));
+                    let note = written
+                        .err()
+                        .map(|reason| format!("\nThe reload could not be recorded in the journal: {reason}"));
                     drop(reply_tx.send(CommandReply::Done(text + &note.unwrap_or_default())));
                 });
             }
             Err(errors) => {
                 // The source excerpts with carets go only into the reply, not into the journal.
                 let lines = errors.iter().map(|error| error.lines().next().unwrap_or_default().to_owned());
-                let text = format!("nothing has changed\n{}", errors.join("\n"));
+                let text = format!("the configuration was not reloaded\n{}", errors.join("\n"));
                 driver.ports.log_lifecycle_then(to_record(lines.collect(), true), clock, move |_| {
                     drop(reply_tx.send(CommandReply::Refused(text)))
                 });
@@ -241,7 +244,8 @@ impl ConfigManager {
             let playbook = &active_run.playbook;
             let node = &active_run.node;
             busy.push(format!(
-                "run {run} ({playbook} on {node}) is under way, so the nodes and addresses of {id} cannot change now; reload when it has ended"
+                "cannot change the nodes or addresses of {id} while run {run} ({playbook} on {node}) is in progress; \
+                 reload after it finishes"
             ));
         }
         if !busy.is_empty() {
@@ -249,7 +253,7 @@ impl ConfigManager {
         }
 
         // Everything that can fail comes first.
-        let thread_error = |error: std::io::Error| vec![format!("the system gives no thread: {error}")];
+        let thread_error = |error: std::io::Error| vec![format!("cannot start a thread: {error}")];
         let fallbacks = driver
             .ports
             .backend

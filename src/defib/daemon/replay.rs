@@ -245,8 +245,8 @@ impl<'a> ReplayEngine<'a> {
             && run.playbook == action.playbook
             && run.node == action.node
         {
-            let text = format!("{} is under way, and {}", run.id, run.phase);
-            return ReplayDecision::Blocked(vec![("run".to_owned(), text, "by itself".to_owned())]);
+            let text = format!("{} is in progress and {}", run.id, run.phase);
+            return ReplayDecision::Blocked(vec![("run".to_owned(), text, "clears automatically".to_owned())]);
         }
         let is_match = |decision: &&defib_engine::interface::status::PlaybookDecision| {
             decision.playbook == action.playbook && decision.node == action.node

@@ -25,7 +25,7 @@ pub(super) async fn write_heartbeats(journal: PathBuf) {
         let dir = journal.clone();
         match tokio::task::spawn_blocking(move || heartbeat::touch(&dir)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "no sign of life could be given"),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to update the heartbeat file"),
             Err(_) => return,
         }
         tokio::time::sleep(HEARTBEAT_INTERVAL).await;
@@ -48,7 +48,7 @@ pub(super) async fn report_observer_health(journal: PathBuf, clock: Clock, event
             Err(_) => {
                 pending_check = Some(check);
                 Some(format!(
-                    "its disk does not say whether the file is there ({} s without an answer)",
+                    "cannot check for the pause file because the disk did not respond within {} s",
                     DISK_TIMEOUT.as_secs()
                 ))
             }
@@ -81,11 +81,11 @@ pub(super) fn read_pause_file(journal: &Path) -> Option<String> {
         return None;
     }
     if file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-        return Some("no reason given: it is no regular file".to_owned());
+        return Some("no reason given (not a regular file)".to_owned());
     }
     let bytes = match defib_system::file::read_limited(&file, MAX_PAUSE_FILE_BYTES) {
         Ok(bytes) => bytes,
-        Err(error) => return Some(format!("the file cannot be read: {error}")),
+        Err(error) => return Some(format!("cannot read the pause file ({error})")),
     };
     let text = defib_system::file::decode_text(&bytes).unwrap_or_else(|readable| readable);
     let first = text.lines().next().unwrap_or_default().trim();

@@ -37,12 +37,13 @@ pub(super) fn start_servers(
             return Err(DaemonError::Socket { path: api::socket_path(journal), source });
         }
         Err(error) if has_journal => {
-            tracing::error!(%error, journal = %journal.display(), "no socket: commands cannot reach this daemon");
+            tracing::error!(%error, journal = %journal.display(), "cannot create the control socket, so commands \
+                cannot reach this daemon");
             let retry = async move {
                 loop {
                     tokio::time::sleep(SOCKET_RETRY_INTERVAL).await;
                     if let Ok(socket) = ControlSocket::bind(&journal_dir) {
-                        tracing::warn!("the socket is there: commands reach this daemon again");
+                        tracing::warn!("created the control socket; commands can reach this daemon again");
                         return socket.serve(socket_hub, login_tokens).await;
                     }
                 }

@@ -93,7 +93,7 @@ fn is_ignored(status: &str, kind: SignalKind) -> bool {
 }
 
 pub(super) async fn next_signal(signals: &mut SignalReceiver) -> &'static str {
-    signals.recv().await.unwrap_or("its caller")
+    signals.recv().await.unwrap_or("requested by the caller")
 }
 
 /// Waits for the Talos calls that must not be interrupted, and collects the outcomes of all steps meanwhile.
@@ -135,11 +135,11 @@ impl ShutdownOutcomes {
     pub(super) fn take_outcome(&mut self, step: &StepId, signal_name: &str) -> StepOutcome {
         self.outcomes.remove(step).unwrap_or_else(|| {
             let abort_note = match self.aborted_by {
-                Some(second_signal) => format!(", and at once by {second_signal}"),
+                Some(second_signal) => format!(", then forced by {second_signal}"),
                 None => String::new(),
             };
             StepOutcome::Unknown(format!(
-                "defib was ended by {signal_name}{abort_note}, before this step's end was known"
+                "defib shut down ({signal_name}{abort_note}) before the result of this step was known"
             ))
         })
     }
@@ -148,18 +148,21 @@ impl ShutdownOutcomes {
 /// The action, such as `restart kubelet`, and what may happen if its caller disconnects.
 fn describe_interruption(action: &Action) -> (String, &'static str) {
     match action {
-        Action::RestartService { service, .. } => (format!("restart {}", service.id()), "would leave it stopped"),
-        Action::RestartContainer { container, .. } => {
-            (format!("restart the container {}", container.name()), "may leave it hanging")
+        Action::RestartService { service, .. } => {
+            (format!("restart {}", service.id()), "would leave the service stopped")
         }
-        other => (other.to_string(), "may leave it half done"),
+        Action::RestartContainer { container, .. } => {
+            (format!("restart container {}", container.name()), "may leave the container hung")
+        }
+        other => (other.to_string(), "may leave the action incomplete"),
     }
 }
 
 fn waiting_message(pending: &PendingTalosCall) -> String {
     let (description, risk) = describe_interruption(&pending.action);
     format!(
-        "waiting for Talos's answer to {description} on {}, two minutes at the longest: ending now {risk} (Ctrl-C or SIGTERM again does it)",
+        "waiting up to two minutes for Talos to complete \"{description}\" on {}; exiting now {risk} (press Ctrl-C \
+         or send SIGTERM again to force exit)",
         pending.node
     )
 }
@@ -173,12 +176,14 @@ fn abandon_message(pending: &PendingTalosCall, signal_name: &str) -> String {
     };
     match &pending.action {
         Action::RestartService { service, .. } => format!(
-            "{signal_name} again: Talos has not answered {description} on {node}, and may leave it stopped for good. `defib run` in mode ask or act starts it \
-             again within a quarter of an hour; by hand: `talosctl -n {address} service {service} start`",
+            "received {signal_name} again. Talos has not completed \"{description}\" on {node}, so the service may \
+             stay stopped. In mode ask or act, `defib run` starts it again within 15 minutes. To start it manually, \
+             run `talosctl -n {address} service {service} start`",
             service = service.id()
         ),
         _ => format!(
-            "{signal_name} again: Talos has not answered {description} on {node}; `defib check` shows whether it runs"
+            "received {signal_name} again. Talos has not completed \"{description}\" on {node}; run `defib check` to \
+             see the current state"
         ),
     }
 }
@@ -191,7 +196,7 @@ pub(super) fn close_journal<O: ClusterBackend + Send + 'static>(driver: EngineDr
         let _ = done_tx.send(());
     });
     if spawned.is_ok() && done_rx.recv_timeout(JOURNAL_CLOSE_TIMEOUT).is_err() {
-        tracing::error!("the journal does not take the end of the story in time");
+        tracing::error!("timed out writing the final records to the journal");
     }
 }
 

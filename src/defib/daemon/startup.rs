@@ -71,7 +71,7 @@ impl DaemonStartup {
         let boot = clock::current_boot_time();
         if boot.is_none() {
             tracing::warn!(
-                "/proc does not say which boot this is: after a start only the wall clock ages what was spent"
+                "cannot identify the current boot from /proc; after a restart, rate limits rely on the wall clock only"
             );
         }
         let saved = restore::load_saved_state(&opened, boot.as_ref());
@@ -80,12 +80,18 @@ impl DaemonStartup {
             let step = &intent.step;
             let action = &intent.action;
             let node = &intent.node;
-            tracing::warn!(step, action, node, "interrupted: unknown, and spent");
+            tracing::warn!(
+                step,
+                action,
+                node,
+                "action was interrupted; its result is unknown and it counts toward the rate limits"
+            );
         }
         let damaged = loaded.describe_damage();
         if let Some(rows) = &damaged {
             let journal = journal.file().display();
-            tracing::error!(%journal, "rows are damaged: {rows}; intents among them stay spent");
+            tracing::error!(%journal, "the journal has damaged rows ({rows}); any actions among them still count \
+                toward the rate limits");
         }
         DaemonStartup {
             interrupted: loaded.interrupted.into_iter().map(|intent| intent.step).collect(),

@@ -30,7 +30,7 @@ impl SystemdNotifier {
         match connect(Path::new(&path)) {
             Ok(socket) => SystemdNotifier { socket: Some(socket), ..SystemdNotifier::default() },
             Err(error) => {
-                tracing::warn!(%error, "systemd cannot be told");
+                tracing::warn!(%error, "cannot connect to the systemd notification socket");
                 SystemdNotifier::default()
             }
         }
@@ -68,7 +68,7 @@ impl SystemdNotifier {
         let Some(socket) = &self.socket else { return false };
         let result = socket.send(text.as_bytes());
         if let Err(error) = &result {
-            tracing::debug!(%error, "systemd was not told");
+            tracing::debug!(%error, "failed to notify systemd");
         }
         result.is_ok()
     }

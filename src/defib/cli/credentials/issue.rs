@@ -18,22 +18,22 @@ use super::super::{CliExit, format_error_chain, print_error, print_line};
 
 #[derive(Debug, Args)]
 pub(super) struct IssueArgs {
-    /// A control plane's machine configuration of Talos, or its secrets
+    /// Talos control plane machine configuration or secrets bundle
     #[arg(long, value_name = "FILE", required_unless_present_any = ["kubernetes", "etcd"])]
     from: Option<PathBuf>,
-    /// The CA of Kubernetes: its certificate and its key
+    /// Kubernetes CA certificate and key
     #[arg(long, num_args = 2, value_names = ["CERTIFICATE", "KEY"], conflicts_with = "from")]
     kubernetes: Vec<PathBuf>,
-    /// The CA of etcd: its certificate and its key
+    /// etcd CA certificate and key
     #[arg(long, num_args = 2, value_names = ["CERTIFICATE", "KEY"], conflicts_with = "from")]
     etcd: Vec<PathBuf>,
-    /// The folder in which they are written; made where it is missing
+    /// Output directory (created if it does not exist)
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// How long they are valid; never longer than their CA
+    /// Validity in days, capped at the expiry of the CA
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
-    /// Write over files that are there
+    /// Overwrite existing files
     #[arg(long)]
     force: bool,
 }
@@ -53,14 +53,14 @@ const KUBERNETES: CertificateProfile = CertificateProfile {
     name: "kubernetes",
     // Kubernetes' own roles let this group read the health endpoints and the metrics, and nothing else.
     group: Some("system:monitoring"),
-    permissions: "may read health and metrics of the API servers, and nothing else",
+    permissions: "can only read API server health and metrics",
     other_ca_keywords: &["etcd", "front-proxy", "request-header", "talos"],
 };
 
 /// Commands for the role that lets the Kubernetes certificate list worker nodes. Not indented, because scripts copy the
 /// indented output lines into `defib.yaml`.
 const NODES_ROLE_HINT: [&str; 4] = [
-    "To let defib see which workers are Ready, allow it to list the nodes:",
+    "To let defib see which workers are Ready, allow it to list nodes:",
     "kubectl create clusterrole defib --verb=list --resource=nodes",
     "kubectl create clusterrolebinding defib --clusterrole=defib --user=defib",
     "",
@@ -69,7 +69,8 @@ const NODES_ROLE_HINT: [&str; 4] = [
 const ETCD: CertificateProfile = CertificateProfile {
     name: "etcd",
     group: None,
-    permissions: "may read and change ALL of etcd, for etcd has no lesser client unless you made roles: guard its key as you guard the cluster",
+    permissions: "has FULL read and write access to etcd unless you have configured etcd roles, so protect its key \
+                  like a cluster admin credential",
     other_ca_keywords: &["kubernetes", "front-proxy", "request-header", "talos"],
 };
 
@@ -130,15 +131,15 @@ fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
     for (profile, ca) in [(&KUBERNETES, cas.kubernetes), (&ETCD, cas.etcd)] {
         let Some((certificate, key)) = ca else { continue };
         let to_message =
-            |error: CaError| format!("no certificate for {}: {}", profile.name, format_error_chain(&error));
+            |error: CaError| format!("cannot issue a certificate for {}: {}", profile.name, format_error_chain(&error));
         let ca = CertificateAuthority::load(certificate, key, now).map_err(to_message)?;
         if let Some(name) = ca.name()
             && profile.is_likely_wrong_ca(&name)
         {
             let service = profile.name;
             print_error(&format!(
-                "defib: the CA for {service} has the name {name:?}. If it belongs to another part of the cluster, {service} \
-                 will refuse the certificate"
+                "defib: the CA given for {service} is named {name:?}. If this CA belongs to another component, \
+                 {service} will reject the certificate"
             ));
         }
         let issued = ca.issue("defib", profile.group, args.days, now).map_err(to_message)?;
@@ -155,10 +156,13 @@ fn write_files(args: &IssueArgs, bundles: &[CertificateBundle]) -> Result<(), St
     let existing: Vec<String> =
         files.iter().filter(|(file, _)| file.exists()).map(|(file, _)| file.display().to_string()).collect();
     if !existing.is_empty() && !args.force {
-        return Err(format!("there already: {}; name another folder with --out, or say --force", existing.join(", ")));
+        return Err(format!(
+            "refusing to overwrite {}; choose another directory with --out, or use --force",
+            existing.join(", ")
+        ));
     }
     private_files::create_dir_all(&args.out)
-        .map_err(|error| format!("cannot make the folder {}: {error}", args.out.display()))?;
+        .map_err(|error| format!("cannot create directory {}: {error}", args.out.display()))?;
     private_files::write_files(&files).map_err(|(file, error)| format!("cannot write {}: {error}", file.display()))
 }
 
@@ -169,13 +173,18 @@ fn render_summary(dir: &Path, bundles: &[CertificateBundle]) -> Vec<String> {
     for CertificateBundle { profile, issued, .. } in bundles {
         let until = humantime::format_rfc3339_seconds(issued.not_after).to_string();
         let day = until.split('T').next().unwrap_or_default();
-        lines.push(format!("{}: {}; until {day}", display_path(&format!("{}.crt", profile.name)), profile.permissions));
+        lines.push(format!(
+            "{}: {}; expires on {day}",
+            display_path(&format!("{}.crt", profile.name)),
+            profile.permissions
+        ));
     }
     if bundles.iter().any(|bundle| bundle.profile.name == KUBERNETES.name) {
         lines.extend(NODES_ROLE_HINT.map(str::to_owned));
     }
-    lines
-        .push("The authorities' keys were used once and written nowhere. In defib.yaml, under the cluster:".to_owned());
+    lines.push(
+        "The CA keys were only used for signing and were not saved. Add this to the cluster in defib.yaml:".to_owned(),
+    );
     for bundle in bundles {
         let [ca, certificate, key] =
             bundle.files().map(|(name, _)| serde_json::Value::from(display_path(&name)).to_string());

@@ -14,7 +14,7 @@ const ROOT_USER: &str = "root@pam";
 pub(super) fn main(config: &Config) -> CliExit {
     if config.hypervisors.is_empty() {
         print_error(&format!(
-            "defib: {} names no hypervisor. Write one under `hypervisors` first: docs/proxmox.md shows how",
+            "defib: no hypervisor is configured in {}. Add one under `hypervisors` first (see docs/proxmox.md)",
             config.file.display()
         ));
         return CliExit::UsageError;
@@ -33,9 +33,9 @@ pub(super) fn main(config: &Config) -> CliExit {
 
 fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &[&NodeConfig]) -> Vec<String> {
     let mut lines = vec![
-        format!("# Tokens for {name}. Run this on one host of that Proxmox cluster, as root."),
+        format!("# API tokens for {name}. Run these commands as root on one host of that Proxmox cluster."),
         String::new(),
-        "# defib watches with this token, and cannot change anything with it.".to_owned(),
+        "# Read-only token, used for monitoring.".to_owned(),
         role_command(WATCH_ROLE),
     ];
     lines.extend(token_commands(&proxmox.read_token));
@@ -43,15 +43,14 @@ fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &
     if let Some(write_token) = &proxmox.write_token {
         lines.push(String::new());
         lines.push(
-            "# defib starts, resumes and resets the VMs of your nodes with this token, and raises their CPU share."
+            "# Token used to start, resume and reset the VMs of your nodes, and to raise their CPU priority."
                 .to_owned(),
         );
         lines.push(role_command(ACT_ROLE));
         // Both may be the same token, or belong to the same user.
         lines.extend(token_commands(write_token).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
         if nodes.iter().any(|node| node.vm_id.is_none()) {
-            lines
-                .push("# Replace each ID_OF_… by the id of that node's VM: `qm list` on its host shows it.".to_owned());
+            lines.push("# Replace each ID_OF_… with that node's VM ID (see `qm list` on its host).".to_owned());
         }
         for node in nodes {
             let vm_id = match node.vm_id {
@@ -77,7 +76,10 @@ fn token_commands(ProxmoxTokenConfig { id, secret_file }: &ProxmoxTokenConfig) -
     if user != ROOT_USER {
         lines.push(format!("pveum user add '{user}'"));
     }
-    lines.push(format!("# This prints the secret once. Write it into {} on defib's host:", secret_file.display()));
+    lines.push(format!(
+        "# The next command prints the secret only once. Save it to {} on defib's host:",
+        secret_file.display()
+    ));
     lines.push(format!("pveum user token add '{user}' {name} --privsep 1"));
     lines
 }
@@ -97,11 +99,14 @@ fn acl_commands(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: Proxmo
 fn trust_instructions(trust: &ProxmoxTrust) -> Vec<String> {
     match trust {
         ProxmoxTrust::Ca(file) => vec![
-            format!("# `ca-file`: copy /etc/pve/pve-root-ca.pem from here to {} on defib's host.", file.display()),
-            "# If /etc/pve/local/pveproxy-ssl.pem exists, copy the CA of that certificate instead.".to_owned(),
+            format!(
+                "# For `ca-file`, copy /etc/pve/pve-root-ca.pem from this host to {} on defib's host.",
+                file.display()
+            ),
+            "# If /etc/pve/local/pveproxy-ssl.pem exists, copy that certificate's CA instead.".to_owned(),
         ],
         ProxmoxTrust::Fingerprints(_) => vec![
-            "# `fingerprints`: on each host, run this. If pveproxy-ssl.pem exists there, name that file instead."
+            "# For `fingerprints`, run this on each host. If the host has a pveproxy-ssl.pem, use that file instead."
                 .to_owned(),
             "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem".to_owned(),
         ],

@@ -25,12 +25,12 @@ pub(super) struct SelectedKubeContext {
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) enum ProxiedServerError {
     /// As with Rancher.
-    #[error("its server has a path")]
+    #[error("its server URL has a path")]
     UrlPath,
-    #[error("it has {0}")]
+    #[error("it sets {0}")]
     ProxyKey(&'static str),
     /// As with Omni. A Talos cluster's own API servers have a private CA.
-    #[error("it has neither the cluster's CA nor a client certificate")]
+    #[error("it has neither a cluster CA nor a client certificate")]
     PublicCa,
 }
 
@@ -39,10 +39,12 @@ impl SelectedKubeContext {
     pub(super) fn direct_server(&self) -> Option<TalosEndpoint> {
         let name = self.name.escape_debug();
         if !self.name_matches {
-            print_error(&format!("defib: no context has the cluster's name, so the current context {name} is taken"));
+            print_error(&format!(
+                "defib: no kubeconfig context matches the cluster name; using the current context {name}"
+            ));
         }
         self.server.clone().unwrap_or_else(|proxy| {
-            print_error(&format!("defib: the context {name} leads to a proxy, which is not the VIP: {proxy}"));
+            print_error(&format!("defib: context {name} points to a proxy rather than the VIP ({proxy})"));
             None
         })
     }

@@ -48,14 +48,15 @@ pub(super) async fn detect_vip(
         && plane.nodes.iter().all(|node| node.address != *address)
         && !plane.omitted.contains(&address.to_string())
     {
-        let caveat = if plane.reported_by.is_some() { "" } else { "; remove it if that is a node's own address" };
-        let reason = format!("where the kubeconfig leads{caveat}");
+        let caveat = if plane.reported_by.is_some() { "" } else { "; remove it if this is a node's own address" };
+        let reason = format!("the server address in the kubeconfig{caveat}");
         return Some(DetectedVip { address: SocketAddr::new(*address, server.port), reason });
     }
     // If no endpoint responded, the nodes cannot be asked for their addresses.
     plane.reported_by?;
     let (node, address) = sole_extra_address(&fetch_node_addresses(plane, talos).await?)?;
-    let reason = format!("only {} has this second address; remove it if it does not move", node.escape_debug());
+    let reason =
+        format!("a secondary address that only {} has; remove it if it is not a floating IP", node.escape_debug());
     Some(DetectedVip {
         address: SocketAddr::new(address, server.map_or(DEFAULT_API_PORT, |server| server.port)),
         reason,

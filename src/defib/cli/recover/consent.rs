@@ -64,14 +64,14 @@ pub(super) enum ConsentRevocation {
 impl fmt::Display for ConsentRevocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ConsentRevocation::Regression(text) => write!(f, "things got worse after an action: {text}"),
-            ConsentRevocation::Paused(by, reason) => write!(f, "{by} paused defib: {reason}"),
+            ConsentRevocation::Regression(text) => write!(f, "the cluster got worse after an action ({text})"),
+            ConsentRevocation::Paused(by, reason) => write!(f, "{by} paused defib ({reason})"),
             ConsentRevocation::NewCause(FindingKeyJson { finding, scope }) => {
                 let node = if scope == "cluster" { "" } else { scope };
-                write!(f, "there is a new cause: {}", finding_title(finding, &[node]))
+                write!(f, "a new root cause was detected ({})", finding_title(finding, &[node]))
             }
-            ConsentRevocation::Restarted => f.write_str("the daemon has restarted"),
-            ConsentRevocation::Expired => write!(f, "the plan is older than {} minutes", CONSENT_TTL.as_secs() / 60),
+            ConsentRevocation::Restarted => f.write_str("the daemon restarted"),
+            ConsentRevocation::Expired => write!(f, "the plan expired after {} minutes", CONSENT_TTL.as_secs() / 60),
         }
     }
 }
@@ -174,7 +174,11 @@ pub(super) fn render_follow_ups(follow_ups: &[OfferedPlanJson]) -> Vec<String> {
     }
     if !follow_ups.is_empty() {
         let minutes = CONSENT_TTL.as_secs() / 60;
-        lines.push(format!("One at a time, each only if it is still needed and passes all checks again. A harm, a pause or a new cause ends it. Your yes lasts {minutes} minutes."));
+        lines.push(format!(
+            "Actions run one at a time, and only if they are still needed and pass all safety checks \
+            again. defib stops if the cluster gets worse, if it is paused or if it detects a new root cause. Your \
+            confirmation is valid for {minutes} minutes."
+        ));
     }
     lines
 }
@@ -186,7 +190,7 @@ impl RecoverSession<'_> {
         if let Some(node) = &args.confirm
             && *node != plan.node
         {
-            return Err(format!("the plan is for {}, and --confirm names {node}", plan.node));
+            return Err(format!("the plan is for {}, but --confirm specifies {node}", plan.node));
         }
         let erases = plan.class == ActionClass::Erasing.name();
         let needs_name = requires_node_name(args, plan);
@@ -196,21 +200,23 @@ impl RecoverSession<'_> {
         if !is_interactive(args) {
             let class = &plan.class;
             let node = &plan.node;
-            return Err(format!("an action that is {class} demands the node's name: say --confirm {node}"));
+            return Err(format!(
+                "this action is {class} and must be confirmed with the node name (add --confirm {node})"
+            ));
         }
-        let prompt = format!("Run {} on {} of cluster {}", plan.playbook, plan.node, self.cluster);
+        let prompt = format!("Run {} on {} in cluster {}", plan.playbook, plan.node, self.cluster);
         let (question, accepted) = if needs_name && args.confirm.is_none() {
             let impact = match (erases, args.pass_limits) {
-                (true, _) => "which takes the whole node down and erases what it keeps, volumes of pods too",
-                (false, true) => "past its limits",
-                (false, false) => "which takes the whole node down",
+                (true, _) => "which takes the node offline and erases its data, including pod volumes",
+                (false, true) => "overriding its rate limits",
+                (false, false) => "which takes the node offline",
             };
-            (format!("{prompt}, {impact}? Type the node's name to do it: "), vec![plan.node.as_str()])
+            (format!("{prompt}, {impact}? Type the node name to confirm: "), vec![plan.node.as_str()])
         } else {
             let suffix = match follow_ups {
-                _ if is_read_only(plan) => ", which only saves logs and changes nothing".to_owned(),
+                _ if is_read_only(plan) => " (only saves logs and changes nothing)".to_owned(),
                 0 => String::new(),
-                _ => format!(", and then {follow_ups} more as listed"),
+                _ => format!(", followed by {follow_ups} more as listed above"),
             };
             (format!("{prompt}{suffix}? [y/N] "), vec!["y", "Y", "yes"])
         };

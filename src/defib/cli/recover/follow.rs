@@ -42,7 +42,7 @@ impl RecoverSession<'_> {
             let (state, records) = match polled.await {
                 Ok(polled) => polled,
                 Err(error) => {
-                    let text = format!("{error}; whether {run} goes on is unknown, `defib status` tells");
+                    let text = format!("{error}; {run} may still be in progress (check `defib status`)");
                     return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
                 }
             };
@@ -62,11 +62,11 @@ impl RecoverSession<'_> {
                 _ => return (self.withdrawn_outcome(run).await, false),
             };
             if active.phase != phase {
-                self.print_text(&format!("… {run} {} on {}: {}", active.playbook, active.node, active.phase));
+                self.print_text(&format!("… {run} ({} on {}) {}", active.playbook, active.node, active.phase));
                 phase = active.phase;
             }
             if started.elapsed() > RUN_TIMEOUT {
-                let text = format!("{run} has not ended within {} minutes", RUN_TIMEOUT.as_secs() / 60);
+                let text = format!("{run} did not finish within {} minutes", RUN_TIMEOUT.as_secs() / 60);
                 return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -92,17 +92,20 @@ impl RecoverSession<'_> {
         Some(match finished.outcome() {
             Some(RunOutcome::InstructionsIssued) => RecoverOutcome::new(CliExit::Success, "told", text),
             Some(RunOutcome::Recovered) => RecoverOutcome::new(CliExit::Success, "recovered", text),
-            Some(RunOutcome::PartiallyRecovered) => {
-                RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}. It helped, but not enough"))
-            }
+            Some(RunOutcome::PartiallyRecovered) => RecoverOutcome::new(
+                CliExit::Unhealthy,
+                "not-recovered",
+                format!("{text}. The problem is only partially fixed"),
+            ),
             Some(RunOutcome::Withdrawn) => RecoverOutcome::new(CliExit::Blocked, "held", text),
             Some(RunOutcome::Refused) => RecoverOutcome::new(CliExit::Blocked, "refused", text),
             Some(RunOutcome::Interrupted) => {
-                let text = format!("{text}; `defib status` tells whether that is repaired, or how to do it by hand");
+                let text =
+                    format!("{text}; run `defib status` to see whether the problem is fixed or needs manual steps");
                 RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
             }
             Some(RunOutcome::Failed | RunOutcome::Recurred) | None => {
-                RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}; a person is needed"))
+                RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}; operator action is required"))
             }
         })
     }
@@ -113,8 +116,8 @@ impl RecoverSession<'_> {
             Ok(options) => options.plans.iter().find(|plan| !plan.would_run).map(describe_blockers),
             Err(_) => None,
         };
-        let reason = reason.unwrap_or_else(|| "a check no longer passed on fresh probes".to_owned());
-        RecoverOutcome::new(CliExit::Blocked, "held", format!("{run} was not begun: {reason}; nothing was done"))
+        let reason = reason.unwrap_or_else(|| "a safety check failed on fresh probe results".to_owned());
+        RecoverOutcome::new(CliExit::Blocked, "held", format!("{run} was not started ({reason}); nothing was done"))
     }
 }
 
@@ -123,25 +126,29 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
     let unknown = |text: String| RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text);
     let intents = match JournalReader::open(journal).and_then(|reader| reader.intents(MAX_INTENTS)) {
         Ok(intents) => intents.rows,
-        Err(error) => return unknown(format!("defib started again, and what became of {run} is unknown: {error}")),
+        Err(error) => return unknown(format!("defib restarted, and the result of {run} is unknown ({error})")),
     };
     let run_intents: Vec<_> = intents.iter().filter(|intent| intent.cluster == cluster && intent.run == run).collect();
     let Some(intent) = run_intents.first() else {
-        let text = format!("defib started again before {run} had reserved anything; nothing was done");
+        let text = format!("defib restarted before {run} started any action; nothing was done");
         return RecoverOutcome::new(CliExit::Blocked, "held", text);
     };
     let action = &intent.action;
     let node = &intent.node;
     unknown(match intent.outcome {
         Some(IntentOutcome::Done) => {
-            format!("defib started again: {run} did {action} on {node}; whether it helped, `defib status` tells")
+            format!(
+                "defib restarted after {run} completed {action} on {node}; run `defib status` to see whether the \
+                 problem is fixed"
+            )
         }
         Some(IntentOutcome::Failed | IntentOutcome::Refused | IntentOutcome::Withdrawn) => {
-            format!("defib started again: {action} on {node} of {run} was not done; `defib history` tells")
+            format!("defib restarted, and {run} did not complete {action} on {node}; see `defib history` for details")
         }
         Some(IntentOutcome::Unknown) | None => {
             format!(
-                "defib started again while {run} was under way: whether {action} on {node} was done is unknown, and counts as done"
+                "defib restarted while {run} was in progress. The result of {action} on {node} is unknown, so it \
+                 counts as done"
             )
         }
     })

@@ -14,6 +14,7 @@ use defib_system::wall_clock;
 
 use super::RecoverOutcome;
 use crate::cli::CliExit;
+use crate::wording::pluralize;
 
 /// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
 pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
@@ -21,7 +22,7 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
     let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
     // If the cluster was never evaluated, the journal's state is unknown too.
     if state.is_evaluated() && !state.journal_writable && state.without_journal.is_none() {
-        lines.push("  ! the journal does not answer: nothing is begun until it does".to_owned());
+        lines.push("  ! the journal is not responding, so no action can start".to_owned());
     }
     // An outage would hide this finding, and that is when the safety net is needed.
     let broken =
@@ -31,14 +32,17 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
         let run = &harm.run;
         let playbook = &harm.playbook;
         let node = &harm.node;
-        lines.push(format!("  ! DEFIB HAS STOPPED ACTING here. After {run} ({playbook} on {node}): {}", harm.text));
+        lines.push(format!(
+            "  ! DEFIB HAS STOPPED ACTING on this cluster after {run} ({playbook} on {node}): {}",
+            harm.text
+        ));
     }
     for pause in &state.pauses {
         let until = match pause.until_ms {
             Some(until_ms) => wall_clock::format_date_time(until_ms),
-            None => "its file is gone".to_owned(),
+            None => "the pause file is removed".to_owned(),
         };
-        let hint = if pause.kind == "command" { ". `defib resume` ends it" } else { "" };
+        let hint = if pause.kind == "command" { ". To resume, run `defib resume`" } else { "" };
         lines.push(format!("  PAUSED  by {} until {until}: {}{hint}", pause.requested_by, pause.reason));
     }
     if let Some(proposal) = &state.proposal {
@@ -57,10 +61,10 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
         let since = state
             .route
             .direct_since_ms
-            .map_or(String::new(), |since| format!(", since {}", wall_clock::format_time(since)));
+            .map_or(String::new(), |since| format!(" (since {})", wall_clock::format_time(since)));
         lines.push(match state.route.describe_access() {
-            _ if state.vip_holder.is_some() => "  route   the VIP works again".to_owned(),
-            Some(address) => format!("  route   the API works at {address}, and not at the VIP{since}"),
+            _ if state.vip_holder.is_some() => "  route   the VIP is working again".to_owned(),
+            Some(address) => format!("  route   the API is reachable at {address} but not at the VIP{since}"),
             None => format!("  route   no API server is ready{since}"),
         });
     }
@@ -69,13 +73,13 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
 
 /// The warning for a playbook that was never tested on real components.
 pub(crate) const UNPROVEN_WARNING: &str =
-    "    ! UNPROVEN: tested only in simulation, never on a real etcd, kubelet and API server";
+    "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet and API server";
 
 /// Renders a plan with every check.
 pub(crate) fn render_plan(plan: &OfferedPlanJson) -> Vec<String> {
     let trigger = match &plan.trigger {
-        Some(finding) => format!("called for by {}", finding_label(finding)),
-        None => "no open finding calls for it".to_owned(),
+        Some(finding) => format!("triggered by {}", finding_label(finding)),
+        None => "not triggered by any open finding".to_owned(),
     };
     let label = if plan.would_run { "PLAN" } else { "BLOCKED" };
     let mut lines = vec![format!("{label}  {} on {}, {trigger} ({})", plan.playbook, plan.node, plan.class)];
@@ -92,7 +96,7 @@ pub(crate) fn render_plan(plan: &OfferedPlanJson) -> Vec<String> {
         lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
     }
     lines.push(format!("    limits: {}", plan.limits));
-    lines.push(format!("    success: {}", plan.verify));
+    lines.push(format!("    verification: {}", plan.verify));
     lines
 }
 
@@ -118,13 +122,13 @@ impl PlanFilter<'_> {
 
 /// Renders one line per plan, in the daemon's order: whether it would run, or its first blocker.
 pub(crate) fn render_all_plans<'a>(plans: impl Iterator<Item = &'a OfferedPlanJson>) -> Vec<String> {
-    let mut lines = vec!["Every playbook on every node, if a person asks:".to_owned()];
+    let mut lines = vec!["All playbooks on all nodes, if run manually:".to_owned()];
     let mut heading = "";
     for plan in plans {
         let group = match (plan.would_run, &plan.trigger) {
             (true, _) => "would run",
-            (false, Some(_)) => "called for, and blocked",
-            (false, None) => "no open finding calls for it",
+            (false, Some(_)) => "triggered but blocked",
+            (false, None) => "not triggered",
         };
         if heading != group {
             lines.push(format!("    {group}:"));
@@ -137,7 +141,7 @@ pub(crate) fn render_all_plans<'a>(plans: impl Iterator<Item = &'a OfferedPlanJs
         let blocker = plan
             .blockers
             .first()
-            .map(|blocker| format!(": {}: {}{more}", blocker.check, blocker.text))
+            .map(|blocker| format!(" (blocked by {}): {}{more}", blocker.check, blocker.text))
             .unwrap_or_default();
         lines.push(format!("        {} on {}{blocker}", plan.playbook, plan.node));
     }
@@ -154,7 +158,7 @@ pub(crate) fn render_blocked(plans: &[OfferedPlanJson]) -> Vec<String> {
         relevant.iter().map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
     let mut lines = Vec::new();
     if !relevant.is_empty() {
-        lines.push("BLOCKED (--playbook NAME shows every check)".to_owned());
+        lines.push("BLOCKED (use --playbook NAME to see all safety checks)".to_owned());
     }
     for text in lines_by_blocker(blocked_plans) {
         lines.push(format!("  {text}"));
@@ -171,8 +175,8 @@ pub(crate) fn is_relevant(plan: &OfferedPlanJson) -> bool {
 pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
     match count {
         0 => None,
-        1 => Some("1 other playbook is hidden: --all shows it".to_owned()),
-        _ => Some(format!("{count} other playbooks and nodes are hidden: --all shows them")),
+        1 => Some("1 other playbook is hidden; use --all to show it".to_owned()),
+        _ => Some(format!("{count} other playbook and node combinations are hidden; use --all to show them")),
     }
 }
 
@@ -185,26 +189,33 @@ pub(super) fn no_plan_outcome(state: &ClusterStateJson, plans: &[OfferedPlanJson
     match (plans, state.headline.state) {
         ([], HealthLevel::Healthy | HealthLevel::Risk) => {
             let text = match &state.run {
-                Some(run) => format!("defib already runs {} on {}; nothing else is to be done", run.playbook, run.node),
+                Some(run) => format!("defib is already running {} on {}; nothing else to do", run.playbook, run.node),
                 None if state.headline.state == HealthLevel::Risk => {
-                    "nothing is wrong that a playbook repairs".to_owned()
+                    "no problems found that a playbook can repair".to_owned()
                 }
-                None => "nothing is wrong".to_owned(),
+                None => "no problems found".to_owned(),
             };
             RecoverOutcome::new(CliExit::Success, "nothing-to-do", text)
         }
         ([], HealthLevel::Unknown) => {
-            let text = format!("{} conditions are unknown; nothing was done", state.unknown.len());
+            let text = format!(
+                "the cluster state is unknown ({} could not be checked); nothing was done",
+                pluralize(state.unknown.len(), "condition")
+            );
             RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
         }
         ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::new(
             CliExit::Blocked,
             "held",
-            "no playbook answers what is wrong, so an operator must act; nothing was done",
+            "no playbook can repair this problem, so operator action is required; nothing was done",
         ),
         // The operator named these plans, but no open finding calls for them.
         (plans, HealthLevel::Healthy | HealthLevel::Risk) if plans.iter().all(|plan| plan.trigger.is_none()) => {
-            RecoverOutcome::new(CliExit::Success, "nothing-to-do", "nothing is wrong that it would answer")
+            RecoverOutcome::new(
+                CliExit::Success,
+                "nothing-to-do",
+                "no open finding triggers the selected playbook; nothing to do",
+            )
         }
         (plans, _) => RecoverOutcome::new(CliExit::Blocked, "held", blocked_message(plans)),
     }
@@ -220,11 +231,11 @@ fn blocked_message(plans: &[OfferedPlanJson]) -> String {
         blocking.iter().all(|blocker| blocker.check == check && blocker.unblocked_by == UnblockCategory::Time)
     };
     let hint = match (blocked_only_by(WHEN_CONDITION), blocked_only_by(BUDGET_GUARD)) {
-        (true, _) => ". To run it now, add --waive-for",
-        (_, true) => ". To run it past its limits, add --pass-limits",
+        (true, _) => ". To run it without waiting, add --waive-for",
+        (_, true) => ". To override the rate limit, add --pass-limits",
         _ => "",
     };
-    format!("nothing was done. The nearest playbook, {} on {}, is blocked: {reason}{hint}", plan.playbook, plan.node)
+    format!("nothing was done. The closest match, {} on {}, is blocked: {reason}{hint}", plan.playbook, plan.node)
 }
 
 /// Returns the progress message. It has no countdown, so that it does not change every second.
@@ -234,12 +245,12 @@ pub(super) fn progress_message(plans: &[OfferedPlanJson], evaluated: bool) -> St
         .find(|plan| plan.blockers.iter().all(|blocker| super::is_worth_waiting_for(blocker.unblocked_by, false)));
     match next.or(plans.first()) {
         Some(plan) if evaluated => waiting_message(plan),
-        _ => "asking every node, over every path".to_owned(),
+        _ => "probing all nodes".to_owned(),
     }
 }
 
 pub(super) fn waiting_message(plan: &OfferedPlanJson) -> String {
-    format!("waiting until {} may run on {}; Ctrl-C ends this", plan.playbook, plan.node)
+    format!("waiting until {} can run on {} (press Ctrl-C to cancel)", plan.playbook, plan.node)
 }
 
 /// Prompts on the terminal. Discards earlier input, and treats unreadable input as no answer. Reads on a detached

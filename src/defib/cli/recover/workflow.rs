@@ -113,12 +113,14 @@ impl RecoverSession<'_> {
         }
         if self.args.dry_run {
             let OfferedPlanJson { playbook, node, .. } = &plan;
-            let text = format!("every check passes: defib would run {playbook} on {node}. Nothing was changed");
+            let text = format!(
+                "all safety checks passed, so defib would run {playbook} on {node} (dry run; nothing was changed)"
+            );
             return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Success, "would", text)));
         }
         // Consent given on the command line applied to the earlier plan.
         if changed && (self.args.yes || !is_interactive(self.args)) {
-            let text = "the plan changed after it was chosen; nothing was done, ask again";
+            let text = "the plan changed after it was selected, so nothing was done; run the command again";
             return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Blocked, "held", text)));
         }
         let follow_ups = covered.len();
@@ -205,7 +207,10 @@ impl RecoverSession<'_> {
             if !busy && idle_since.is_some_and(|since| since.elapsed(state) >= settle_timeout) {
                 let reason = match uncovered {
                     Some(plan) => {
-                        format!("{} on {} was not in the plan, and needs a new yes", plan.playbook, plan.node)
+                        format!(
+                            "{} on {} was not part of the plan and needs a new confirmation",
+                            plan.playbook, plan.node
+                        )
                     }
                     None => "no other playbook can run now".to_owned(),
                 };
@@ -213,7 +218,7 @@ impl RecoverSession<'_> {
             }
             let text = match awaited {
                 Some(awaited) => plan::waiting_message(awaited),
-                None => "waiting for the cluster to get well; Ctrl-C ends this".to_owned(),
+                None => "waiting for the cluster to become healthy (press Ctrl-C to stop)".to_owned(),
             };
             self.print_progress(&mut last_message, text);
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -271,7 +276,7 @@ impl RecoverOutcome {
             Some(HealthLevel::Outage) if self.exit == CliExit::Success => (CliExit::Unhealthy, self.result),
             _ => (self.exit, self.result),
         };
-        let suffix = if level == Some(HealthLevel::Outage) { ". The outage goes on" } else { "" };
+        let suffix = if level == Some(HealthLevel::Outage) { ". The outage continues" } else { "" };
         RecoverOutcome { exit, result, text: self.text + suffix, after: after.map(Box::new) }
     }
 }

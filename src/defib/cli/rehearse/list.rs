@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::verdict::outage_durations;
-use crate::cli::{CliExit, OutputFormat, print_json, print_line, print_styled};
+use crate::cli::{CliExit, OutputFormat, print_json, print_line};
 use crate::daemon::rehearsal;
 
 /// A shorter outage is over before anybody investigates.
@@ -53,11 +53,11 @@ impl UserImpact {
 
     fn description(self) -> &'static str {
         match self {
-            UserImpact::Down => "the API fails for minutes",
-            UserImpact::Flapping => "the API fails again and again",
-            UserImpact::Refused => "the API answers, but requests are refused",
-            UserImpact::Brief => "the API fails for some seconds",
-            UserImpact::Unnoticed => "the API works all the time",
+            UserImpact::Down => "API down for minutes",
+            UserImpact::Flapping => "API down intermittently",
+            UserImpact::Refused => "API up, but rejecting requests",
+            UserImpact::Brief => "API down for seconds",
+            UserImpact::Unnoticed => "API stays up",
         }
     }
 }
@@ -72,23 +72,18 @@ pub(super) fn main(output: OutputFormat) -> CliExit {
         return print_json(&json!({"version": defib_presentation::api::API_VERSION, "model": true, "stories": rows}));
     }
     print_line(defib_presentation::api::SIMULATION_NOTICE);
-    // A program that reads the list gets one line for each story.
-    if !std::io::stdout().is_terminal() {
-        for (impact, story) in &stories {
-            print_line(&format!("{:<23} {}: {}", story.name, impact.description(), describe_story(story)));
-        }
-        return CliExit::Success;
-    }
-    print_line("Sorted by what people notice without defib. A single fault hits cp1, which holds");
-    print_line("the VIP and leads etcd. To play one: defib rehearse NAME");
+    print_line("Scenarios are grouped by their impact without defib. Unless noted, a fault hits");
+    print_line("cp1, the VIP holder and etcd leader. To run a scenario, use: defib rehearse NAME");
+    // In a pipe, each story stays on one line, so that `grep` finds its name along with its description.
+    let is_terminal = std::io::stdout().is_terminal();
     for group in stories.chunk_by(|(previous, _), (next, _)| previous == next) {
         if let Some((impact, _)) = group.first() {
-            print_styled(&format!("\nPEOPLE SEE: {}", impact.description()));
+            print_line(&format!("\n{}:", impact.description()));
         }
         for (_, story) in group {
-            wrap(&format!("  {:<23} {}", story.name, describe_story(story)), 26, COLUMNS)
-                .iter()
-                .for_each(|line| print_line(line));
+            let row = format!("  {:<23} {}", story.name, describe_story(story));
+            let lines = if is_terminal { wrap(&row, 26, COLUMNS) } else { vec![row] };
+            lines.iter().for_each(|line| print_line(line));
         }
     }
     CliExit::Success
@@ -100,5 +95,5 @@ fn describe_story(story: &Scenario) -> String {
     if !faults.first().is_some_and(|first| first.kind.name() == story.name && first.node == DEFAULT_FAULT_NODE) {
         return story.description.clone();
     }
-    faults.iter().map(|fault| fault.kind.description()).collect::<Vec<_>>().join(", and ")
+    faults.iter().map(|fault| fault.kind.description()).collect::<Vec<_>>().join("; ")
 }

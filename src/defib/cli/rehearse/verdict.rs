@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::CliExit;
 use crate::daemon::rehearsal::{RehearsalEnd, RehearsalResult, since_first_cue};
+use crate::wording::pluralize;
 
 /// Times are milliseconds since the first fault, unless they say otherwise.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -257,30 +258,31 @@ impl RehearsalVerdict {
 
     /// Renders the closing summary. `command_prefix` is the prefix for suggested commands.
     pub(super) fn render(&self, command_prefix: &str) -> Vec<String> {
-        let mut rows: Vec<(&str, String)> = vec![("cause", self.describe_cause())];
+        let mut rows: Vec<(&str, String)> = vec![("root cause", self.describe_cause())];
         let describe_action = |RehearsalAction { playbook, outcome, after_ms, .. }: &RehearsalAction| {
-            let unproven = if self.unproven.contains(playbook) { " (an unproven playbook)" } else { "" };
-            format!("ran {playbook}{unproven}. It ended at {}: {outcome}", format_seconds(*after_ms))
+            let unproven = if self.unproven.contains(playbook) { "; unproven playbook" } else { "" };
+            let outcome = if outcome == "unknown" { "result unknown" } else { outcome.as_str() };
+            format!("ran {playbook} ({outcome} at {}{unproven})", format_seconds(*after_ms))
         };
         rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
         if let Some(after_ms) = self.first_fallback_ms {
             let after = format_seconds(after_ms);
-            rows.push(("defib", format!("named a node whose API worked while the VIP failed, first at {after}")));
+            rows.push(("defib", format!("found a working API server while the VIP was down (first at {after})")));
         }
         if self.actions.is_empty() && self.first_fallback_ms.is_none() {
             let reason = match (self.mode.as_str(), self.api_failed, self.restored_ms) {
-                ("observe", ..) => "nothing, in mode observe",
-                ("ask", ..) if self.announced => "nothing: nobody approved what it proposed",
-                (_, true, Some(_)) => "nothing: the API came back before a playbook could run",
-                _ => "nothing",
+                ("observe", ..) => "took no action (mode observe)",
+                ("ask", ..) if self.announced => "took no action because the proposal was not approved",
+                (_, true, Some(_)) => "took no action because the API recovered before a playbook could run",
+                _ => "took no action",
             };
             rows.push(("defib", reason.to_owned()));
         }
         rows.extend(self.availability_rows());
         if let Some(now) = &self.final_state {
-            rows.push(("now", format!("{}: {}", now.state.title().to_uppercase(), now.sentence)));
+            rows.push(("status", format!("{}: {}", now.state.title().to_uppercase(), now.sentence)));
             if now.state != HealthLevel::Healthy {
-                rows.push(("defib now", now.activity.clone()));
+                rows.push(("activity", now.activity.clone()));
             }
         }
         // Preventing a recurrence matters more than a remaining risk.
@@ -291,14 +293,14 @@ impl RehearsalVerdict {
             rows.push(("you", with_invocation(step, command_prefix)));
         }
         if let Some(step) = &self.prevention {
-            rows.push(("you", with_invocation(&format!("Against the cause: {step}"), command_prefix)));
+            rows.push(("prevention", with_invocation(step, command_prefix)));
         }
-        let mut lines = vec![String::new()];
+        let mut lines = vec![String::new(), "SUMMARY".to_owned()];
         for (label, text) in &rows {
             lines.extend(wrap(&format!("  {label:<12}{text}"), 14, COLUMNS));
         }
         lines.push(String::new());
-        lines.extend(wrap(&format!("MODEL  {}", self.summary()), 7, COLUMNS));
+        lines.extend(wrap(&format!("SIMULATION  {}", self.summary()), 12, COLUMNS));
         lines
     }
 
@@ -324,9 +326,9 @@ impl RehearsalVerdict {
             .or(self.raised_findings.first());
         let Some(finding) = self.main_root_cause().map(|root| &root.finding).or(fallback) else {
             return match (&self.unchecked, self.api_failed) {
-                (Some(unchecked), _) => format!("none was named. {unchecked}"),
-                (None, false) => "none was named: defib saw nothing wrong, and people noticed nothing".to_owned(),
-                (None, true) => "none was named: defib saw nothing wrong".to_owned(),
+                (Some(unchecked), _) => format!("none found; {unchecked}"),
+                (None, false) => "none found; defib detected no problem and the API stayed up".to_owned(),
+                (None, true) => "none found; defib detected no problem".to_owned(),
             };
         };
         let nodes: Vec<&str> = match self.nodes.get(finding) {
@@ -339,66 +341,65 @@ impl RehearsalVerdict {
     /// Returns the rows for the API's recovery time and total downtime.
     fn availability_rows(&self) -> Vec<(&'static str, String)> {
         if !self.completed {
-            return vec![("the API", "the rehearsal ended before this could be judged".to_owned())];
+            return vec![("API", "unknown because the rehearsal was interrupted".to_owned())];
         }
         if !self.api_failed {
-            return vec![("the API", "could be read and written all the time".to_owned())];
+            return vec![("API", "available for reads and writes throughout".to_owned())];
         }
         let mut rows = Vec::new();
         // The recovery time is meaningless if the API already worked at the reference event.
         if self.restored_ms != Some(0) || self.baseline_restored_ms != Some(0) {
-            let format_recovery = |ms: Option<u64>| match ms {
-                None => "never".to_owned(),
-                Some(0) => "at once".to_owned(),
-                Some(ms) => format_seconds(ms),
+            let since = if self.counted_from_fault_end { "the fault was removed" } else { "the first fault" };
+            let with_defib = match self.restored_ms {
+                None => "did not recover".to_owned(),
+                Some(0) => format!("recovered immediately after {since}"),
+                Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
-            let since = if self.counted_from_fault_end { "the cause was gone" } else { "the first fault" };
-            let with_defib = format_recovery(self.restored_ms);
-            let baseline = format_recovery(self.baseline_restored_ms);
+            let baseline = self.baseline_restored_ms.map_or("it did not recover".to_owned(), format_seconds);
             let ratio = match self.ratio {
                 Some(ratio) if ratio >= MIN_SIGNIFICANT_RATIO => {
                     format!("without defib {baseline} ({ratio:.1} times as long)")
                 }
-                Some(_) => "the same without defib".to_owned(),
+                Some(_) => "same without defib".to_owned(),
                 None => format!("without defib {baseline}"),
             };
-            rows.push(("the API", format!("came back {with_defib} after {since}; {ratio}")));
+            rows.push(("API", format!("{with_defib}; {ratio}")));
         }
         // For a single outage measured from its start, the total downtime equals the recovery time.
         if (self.restored_ms, self.baseline_restored_ms) == (Some(self.downtime_ms), Some(self.baseline_downtime_ms)) {
             return rows;
         }
         let baseline = match self.downtime_ms.abs_diff(self.baseline_downtime_ms) {
-            0 => "the same without defib".to_owned(),
+            0 => "same without defib".to_owned(),
             _ => format!("without defib {}", format_seconds(self.baseline_downtime_ms)),
         };
-        rows.push((
-            "the API",
-            format!("failed for {} in all at the VIP; {baseline}", format_seconds(self.downtime_ms)),
-        ));
+        rows.push(("downtime", format!("{} in total at the VIP; {baseline}", format_seconds(self.downtime_ms))));
         rows
     }
 
     fn summary(&self) -> String {
         match (self.completed, self.ok, self.missed_findings.as_slice()) {
-            (false, ..) => "ended before its end: there is no verdict".to_owned(),
-            (_, true, _) if !self.api_failed => "the API never failed".to_owned(),
+            (false, ..) => "The rehearsal was interrupted, so there is no result".to_owned(),
+            (_, true, _) if !self.api_failed => "The API stayed up".to_owned(),
             (_, true, _) => {
                 let activity = match self.actions.len() {
                     0 if self.first_fallback_ms.is_some() => {
-                        "; until then, defib named a node whose API worked".to_owned()
+                        "; in the meantime, defib pointed to a working API server".to_owned()
                     }
                     0 if self.mode == "observe" => "; defib only reported what it would do".to_owned(),
-                    0 => "; defib did nothing".to_owned(),
+                    0 => "; defib took no action".to_owned(),
                     actions => format!("; defib took {}", pluralize(actions, "action")),
                 };
                 let is_healthy = |now: &ClusterHeadline| matches!(now.state, HealthLevel::Healthy | HealthLevel::Risk);
-                let caveat =
-                    if self.final_state.as_ref().is_none_or(is_healthy) { "" } else { ". The cluster is not well yet" };
-                format!("the API is back{activity}{caveat}")
+                let caveat = if self.final_state.as_ref().is_none_or(is_healthy) {
+                    ""
+                } else {
+                    ". The cluster is not healthy yet"
+                };
+                format!("The API recovered{activity}{caveat}")
             }
-            (_, false, []) => "the API is NOT back".to_owned(),
-            (_, false, missing) => format!("NOT understood: {} was never found", missing.join(", ")),
+            (_, false, []) => "The API did NOT recover".to_owned(),
+            (_, false, missing) => format!("defib did NOT detect {}", missing.join(", ")),
         }
     }
 }
@@ -420,10 +421,6 @@ fn open_findings(records: &[NewRecord]) -> BTreeSet<String> {
         }
     }
     open
-}
-
-fn pluralize(count: usize, noun: &str) -> String {
-    if count == 1 { format!("one {noun}") } else { format!("{count} {noun}s") }
 }
 
 /// Returns how long after `counted_at` the API recovered permanently, and its total downtime. The first is `None` if it

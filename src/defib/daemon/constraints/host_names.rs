@@ -21,7 +21,10 @@ impl ConstraintStore {
         if let Some(KnownMachine { cluster, node, host_name: Some(host_name), .. }) = self.machines.get(index)
             && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() }).matches_node(node)
         {
-            tracing::warn!("{cluster}: {node} has the host name {host_name:?}; defib acts on no other machine there");
+            tracing::warn!(
+                "{cluster}: {node} has the hostname {host_name:?}; defib will not act on any other machine at that \
+                 address"
+            );
         }
     }
 

@@ -38,7 +38,8 @@ impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
         // The engine cannot switch limits during a run. Withholding the observation keeps defib from acting on the
         // node.
         if is_busy && constraints.machines.iter().any(|machine| machine.uuids.contains(&uuid)) {
-            let reason = format!("{node} had another name, and gets its limits when the current run has ended");
+            let reason =
+                format!("{node} was renamed; its rate limits will be transferred when the current run finishes");
             *outcome = ProbeOutcome::Unknown(UnknownCause::LocalError(reason));
             return;
         }

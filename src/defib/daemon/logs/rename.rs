@@ -27,7 +27,8 @@ pub(in crate::daemon) fn move_log_dirs(log_dir: &LogDirectory, successors: &Succ
     let node_dir = |cluster, node| log_dir.node_log(cluster, node).as_ref().to_owned();
     let nodes = successors.renamed_nodes().map(|(cluster, from, to)| (node_dir(cluster, from), node_dir(cluster, to)));
     if let Err(error) = move_all(clusters.into_iter()).and_then(|()| move_all(nodes)) {
-        tracing::error!(%error, folder = %log_dir.as_ref().display(), "cannot move received logs to their new name");
+        tracing::error!(%error, folder = %log_dir.as_ref().display(), "failed to move the received logs after a \
+            rename");
     }
 }
 

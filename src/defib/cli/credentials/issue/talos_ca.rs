@@ -60,7 +60,7 @@ fn find_ca(
         }
     }
     let message = format!(
-        "holds no authority of {service}: name a control plane's machine configuration, or what talosctl gen secrets wrote"
+        "contains no {service} CA; specify a control plane machine configuration or the output of talosctl gen secrets"
     );
     Err(parse_error.unwrap_or_else(|| YamlErrors(vec![YamlError::for_file(file, message)])))
 }
@@ -103,7 +103,7 @@ fn read_key_pair(
     let key = read_field("key");
     if certificate.is_none() || key.is_none() {
         let text = format!(
-            "{} has no certificate with its key: only a control plane's configuration has both",
+            "{} is missing the certificate or the key; only a control plane machine configuration has both",
             path.join(".")
         );
         reader.error(node.position, text);
