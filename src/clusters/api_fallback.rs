@@ -189,7 +189,7 @@ fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<ListenerS
             asked = configured,
             each = per_listener,
             limit,
-            "the lifeline takes fewer connections: too few file descriptors"
+            "reduced the API fallback's connection limit because the file descriptor limit is too low"
         );
         settings.max_connections = per_listener;
     }

@@ -10,8 +10,8 @@ fn main() -> Result<(), String> {
     println!("cargo::rerun-if-env-changed=PROTOC");
     tonic_prost_build::configure().build_server(false).compile_protos(&protos, &[dir.to_owned()]).map_err(|error| {
         format!(
-            "{dir} was not compiled: {error}. Run `make build-tools`, or install protoc: the package is \
-             protobuf-compiler (Debian, Ubuntu) or protobuf (elsewhere)"
+            "failed to compile {dir}: {error}. Run `make build-tools`, or install protoc from the package \
+             protobuf-compiler (Debian, Ubuntu) or protobuf (other systems)"
         )
     })
 }

@@ -59,10 +59,13 @@ pub enum CaError {
     #[error(transparent)]
     Unusable(#[from] TlsCredentialError),
     /// The certificate is not a CA: it may not sign others.
-    #[error("the certificate in {0} is no authority's: it may not sign others")]
+    #[error("the certificate in {0} is not a CA and cannot sign certificates")]
     NotCa(String),
     /// The CA has expired, so its certificates would not be valid.
-    #[error("the authority in {file} ended at {}: nothing that it signs is valid", humantime::format_rfc3339_seconds(*.at))]
+    #[error(
+        "the CA in {file} expired at {}, so certificates signed by it would be invalid",
+        humantime::format_rfc3339_seconds(*.at)
+    )]
     Expired {
         /// The file with the CA.
         file: String,
@@ -70,7 +73,10 @@ pub enum CaError {
         at: SystemTime,
     },
     /// The CA is not valid yet, so servers would refuse its certificates.
-    #[error("the CA in {file} is valid only from {}: is this machine's clock right?", humantime::format_rfc3339_seconds(*.from))]
+    #[error(
+        "the CA in {file} is not valid until {}; check this host's clock",
+        humantime::format_rfc3339_seconds(*.from)
+    )]
     NotYetValid {
         /// The file with the CA.
         file: String,
@@ -78,7 +84,7 @@ pub enum CaError {
         from: SystemTime,
     },
     /// The system has no random numbers, or signing failed.
-    #[error("this machine's cryptography failed")]
+    #[error("a cryptographic operation failed on this host")]
     Cryptography,
 }
 
@@ -298,7 +304,8 @@ mod tests {
             openssl(dir.path(), &format!("{kind} -out ca.key"));
             openssl(
                 dir.path(),
-                "req -x509 -new -key ca.key -subj /O=kubernetes -addext keyUsage=critical,keyCertSign -days 90 -out ca.crt",
+                "req -x509 -new -key ca.key -subj /O=kubernetes -addext keyUsage=critical,keyCertSign -days 90 -out \
+                 ca.crt",
             );
             let ca = load_ca(dir.path()).unwrap();
             let issued = ca.issue("defib", Some("system:monitoring"), 30, SystemTime::now()).unwrap();

@@ -66,7 +66,7 @@ impl StepExecutor {
             let outcome = executor.execute(&step).await;
             let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
             if executor.events.send(event).await.is_err() {
-                tracing::debug!(step = %step.id(), "the loop ended before the step did");
+                tracing::debug!(step = %step.id(), "the main loop exited before the step finished");
             }
             drop(call_guard);
         });
@@ -84,7 +84,7 @@ impl StepExecutor {
         let node = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
         let request = |operation| NodeRequest { operation, send_before, timeout: step.action().deadline() };
         if is_late {
-            return Err(StepOutcome::Withdrawn("it came too late to be started".to_owned()));
+            return Err(StepOutcome::Withdrawn("the deadline for starting the step had passed".to_owned()));
         }
         Ok(match step.action() {
             Action::Vm { operation, location, deadline } => {
@@ -99,7 +99,7 @@ impl StepExecutor {
                 reclaim_space::run(&members, step, &self.evidence_dir, *deadline).await
             }
             Action::MoveLeader { to, deadline } => {
-                let to = to.as_ref().ok_or_else(|| StepOutcome::Failed("nobody was chosen to lead".to_owned()))?;
+                let to = to.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;
                 move_leader::run(&self.clients.etcd_members(step.cluster()), step.node(), to, *deadline).await
             }
             Action::ReplaceMember { deadline } => {
@@ -135,5 +135,5 @@ pub fn evidence_file_stem(step: &str) -> String {
 
 /// Returns the outcome of a step whose node has no known virtual machine.
 fn no_hypervisor(step: &StepPermit) -> StepOutcome {
-    StepOutcome::Failed(format!("{}: defib knows no virtual machine of {}", step.action(), step.node()))
+    StepOutcome::Failed(format!("cannot run {} because no VM is known for {}", step.action(), step.node()))
 }

@@ -215,7 +215,7 @@ impl ClusterObserver {
             outcome,
         };
         let Some(probe) = self.probes.get(&(target.clone(), kind)) else {
-            let cause = UnknownCause::LocalError(format!("no source is configured for {} of {target}", kind.name()));
+            let cause = UnknownCause::LocalError(format!("probe {} is not configured for {target}", kind.name()));
             return make_observation(ProbePath::Direct, self.clock.tick(), ProbeOutcome::Unknown(cause));
         };
         let mut startup = probe.startup.lock().await;

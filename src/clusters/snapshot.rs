@@ -45,16 +45,16 @@ pub struct SavedSnapshot {
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// A file with this name exists.
-    #[error("{} is there already; name another file, or remove it", .0.display())]
+    #[error("{} already exists; remove it or choose another file name", .0.display())]
     AlreadyExists(PathBuf),
     /// The member did not send the whole snapshot.
-    #[error("the member's snapshot ended early: {0}")]
+    #[error("the snapshot transfer was interrupted: {0}")]
     Remote(#[from] ProbeError),
     /// More than [`MAX_SNAPSHOT_BYTES`].
     #[error("the snapshot is larger than {MAX_SNAPSHOT_BYTES} bytes")]
     TooLarge,
     /// The data does not match its hash.
-    #[error("the snapshot does not match the SHA-256 at its end: {0} bytes arrived; take it again")]
+    #[error("the snapshot failed its SHA-256 check ({0} bytes received); take a new snapshot")]
     HashMismatch(u64),
     /// The local disk failed.
     #[error("cannot write {}", .0.display())]

@@ -64,18 +64,17 @@ pub(super) fn parse_api_fallback(
     base_dir: &Path,
     has_kubernetes: bool,
 ) -> (Option<ApiFallbackConfig>, FallbackPositions) {
-    let Some(map) = reader.map(node, "a lifeline", &key_names(keys::API_FALLBACK)) else {
+    let Some(map) = reader.map(node, "lifeline", &key_names(keys::API_FALLBACK)) else {
         return (None, FallbackPositions::default());
     };
     if !has_kubernetes {
-        let text =
-            "a lifeline needs the key \"kubernetes\" beside it: without it nobody asks which API server is ready";
+        let text = "`lifeline` requires `kubernetes` in the same cluster, to check which API server is ready";
         reader.error(node.position, text.to_owned());
     }
     let listen = map.get("listen");
     let kubeconfig = map.get("kubeconfig");
     if listen.is_none() && kubeconfig.is_none() {
-        reader.error(node.position, "a lifeline has the key \"listen\", \"kubeconfig\", or both".to_owned());
+        reader.error(node.position, "`lifeline` requires `listen`, `kubeconfig` or both".to_owned());
     }
     let positions = FallbackPositions {
         listen: listen.map(|value| value.position),
@@ -92,12 +91,16 @@ pub(super) fn parse_api_fallback(
 fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
     let address = canonicalize_addr(reader.parse(node, "listen", LISTEN_FORMAT)?);
     if address.port() == 0 {
-        reader.error(node.position, format!("listen {address} has port 0"));
+        reader.error(
+            node.position,
+            format!("invalid port in `listen` address {address}; expected a port from 1 to 65535"),
+        );
         return None;
     }
     if address.ip().is_unspecified() || address.ip().is_multicast() {
-        let text =
-            format!("listen {address} is not one address of this machine; write out the one that may be reached");
+        let text = format!(
+            "`listen` address {address} is a wildcard or multicast address; expected a specific address of this host"
+        );
         reader.error(node.position, text);
         return None;
     }
@@ -111,18 +114,18 @@ fn parse_max_connections(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> usize {
 }
 
 fn parse_kubeconfig(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<FallbackKubeconfig> {
-    let map = reader.map(node, "a kubeconfig", &key_names(keys::KUBECONFIG))?;
+    let map = reader.map(node, "kubeconfig", &key_names(keys::KUBECONFIG))?;
     let text = |key: &str| map.get(key).and_then(|node| reader.text(node, key)).map(str::to_owned);
     let file = parse_path(reader, &map, "file", state_dir(base_dir))?;
     let source = text("from").map(|source| base_dir.join(source));
     if source.as_ref() == Some(&file) {
-        let text = "a kubeconfig is not written over the one that it is made from; name another file";
+        let text = "`file` and `from` must be different files, or defib would overwrite the source kubeconfig";
         reader.error(node.position, text.to_owned());
     }
     if source.is_none()
         && let Some(context) = map.get("context")
     {
-        reader.error(context.position, "a context is one of the file that the key \"from\" names".to_owned());
+        reader.error(context.position, "`context` requires `from`".to_owned());
     }
     Some(FallbackKubeconfig { file, source, context: text("context"), server_name: text("tls-server-name") })
 }

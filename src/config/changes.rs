@@ -23,7 +23,7 @@ pub fn list_changes(old: &Config, new: &Config) -> Vec<String> {
     let omitted = lines.len().saturating_sub(MAX_CHANGES_LISTED);
     lines.truncate(MAX_CHANGES_LISTED);
     if omitted > 0 {
-        lines.push(format!("{omitted} more changes"));
+        lines.push(format!("and {omitted} more"));
     }
     lines
 }
@@ -44,7 +44,7 @@ pub fn check_reloadable(old: &Config, new: &Config) -> Result<(), YamlErrors> {
     let reader = YamlReader::new(&new.file, &new.text);
     let root = yaml::parse(&reader);
     for (key, _) in restart_keys.iter().filter(|(_, differs)| *differs) {
-        let text = format!("`{key}` cannot change while defib runs; restart defib to change it");
+        let text = format!("`{key}` cannot be reloaded; restart defib to change it");
         match root.as_ref().and_then(|root| root.get(key)) {
             Some(node) => reader.error(node.position, text),
             None => reader.file_error(text),
@@ -162,13 +162,18 @@ mod tests {
         ParsedConfig::new(std::path::Path::new("defib.yaml"), text).finish().unwrap()
     }
 
-    const OLD: &str = "mode: observe\nclusters:\n  - { name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }\n  - { name: \
-                       edge, nodes: [{ name: e1, address: 192.0.2.9 }] }\n";
+    const OLD: &str = "mode: observe\nclusters:\n  \
+        - { name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }\n  \
+        - { name: edge, nodes: [{ name: e1, address: 192.0.2.9 }] }\n";
 
     #[test]
     fn lists_changes_by_key_and_ignores_key_order() {
-        let new = "clusters:\n  - name: prod\n    arm: [restart-kubelet]\n    nodes: [{ address: 192.0.2.2, name: cp1 }]\n  \
-                   - name: new\n    nodes: [{ name: n1, address: 192.0.2.5 }]\nmode: act\n";
+        let new = "clusters:\n  \
+                   - name: prod\n    \
+                   arm: [restart-kubelet]\n    \
+                   nodes: [{ address: 192.0.2.2, name: cp1 }]\n  \
+                   - name: new\n    \
+                   nodes: [{ name: n1, address: 192.0.2.5 }]\nmode: act\n";
         let lines = list_changes(&parse_config(OLD), &parse_config(new));
         assert_eq!(
             lines,

@@ -135,7 +135,7 @@ fn parse_hypervisor_ref(
     if known.is_empty() {
         reader.error(
             node.position,
-            format!("hypervisor {} does not exist; write it under \"hypervisors\"", yaml::quote_value(name)),
+            format!("unknown hypervisor {}; define it under `hypervisors`", yaml::quote_value(name)),
         );
         return None;
     }
@@ -154,9 +154,9 @@ fn collect_vms(
     for parsed in nodes {
         let (Some(vm), Some(position)) = (parsed.node.vm_id, parsed.vm_position) else { continue };
         match named_hypervisor {
-            Some((hypervisor, _)) => vms.push((format!("{vm} of {hypervisor}"), position)),
+            Some((hypervisor, _)) => vms.push((format!("{vm} on {hypervisor}"), position)),
             None if map.get("hypervisor").is_some() => {}
-            None => reader.error(position, "vm needs the key \"hypervisor\" in its cluster".to_owned()),
+            None => reader.error(position, "`vm` requires `hypervisor` in the same cluster".to_owned()),
         }
     }
     vms
@@ -176,10 +176,10 @@ fn parse_nodes(
 ) -> Vec<ParsedNode> {
     let items = reader.list(node, "nodes").unwrap_or_default();
     if items.is_empty() {
-        reader.error(node.position, "nodes is empty; a cluster has at least one".to_owned());
+        reader.error(node.position, "`nodes` is empty; expected at least one node".to_owned());
     }
     if items.len() > MAX_NODES {
-        let text = format!("{} nodes are more than {MAX_NODES}; only control-plane nodes are watched", items.len());
+        let text = format!("too many nodes ({}, maximum {MAX_NODES}); list only control plane nodes", items.len());
         reader.error(node.position, text);
         return Vec::new();
     }
@@ -215,12 +215,12 @@ fn parse_node_address(
     node: &yaml::YamlNode,
     vip: Option<(SocketAddr, SourcePosition)>,
 ) -> Option<IpAddr> {
-    let address: IpAddr = reader.parse(node, "node address", "an address such as 192.0.2.1, without a port")?;
+    let address: IpAddr = reader.parse(node, "node address", "an IP address without a port, such as 192.0.2.1")?;
     let address = address.to_canonical();
     if let Some((vip_address, SourcePosition { line, .. })) = vip
         && vip_address.ip() == address
     {
-        let text = format!("node address {address} is the vip's own, on line {line}; a node needs its own address");
+        let text = format!("node address {address} is the same as `vip` on line {line}; use the node's own address");
         reader.error(node.position, text);
         return None;
     }
@@ -228,10 +228,13 @@ fn parse_node_address(
 }
 
 fn parse_vm_id(reader: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
-    let expected = "a VM's id, such as 101";
+    let expected = "a VM ID such as 101";
     let id: usize = reader.parse(node, "vm", expected)?;
     if !(MIN_VM_ID..=MAX_VM_ID).contains(&id) {
-        reader.error(node.position, format!("vm {id} is not {expected}: Proxmox begins with {MIN_VM_ID}"));
+        reader.error(
+            node.position,
+            format!("invalid value {id} for `vm`; expected {expected} (Proxmox IDs start at {MIN_VM_ID})"),
+        );
         return None;
     }
     u64::try_from(id).ok()
@@ -266,8 +269,9 @@ fn parse_kubernetes(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path)
     }
     for key in key_names(keys::PEM) {
         if let Some(node) = fields.get(key) {
-            let text =
-                format!("{key} does not stand beside a kubeconfig: kubernetes has that, or ca, certificate and key");
+            let text = format!(
+                "`{key}` cannot be used with `kubeconfig`; set either `kubeconfig`, or `ca`, `certificate` and `key`"
+            );
             reader.error(node.position, text);
         }
     }
@@ -305,8 +309,10 @@ fn parse_etcd_metrics(
         |scheme: &str| text.strip_prefix(scheme)?.trim_end_matches('/').parse().ok().map(std::num::NonZeroU16::get);
     if let Some(port) = port("https://:") {
         if map.get("etcd").is_none() {
-            reader
-                .error(node.position, format!("etcd-metrics {text} needs the key etcd: a certificate that etcd takes"));
+            reader.error(
+                node.position,
+                format!("`etcd-metrics` {text} uses TLS, so it requires an etcd client certificate (`etcd`)"),
+            );
             return None;
         }
         return Some(EtcdMetricsConfig { tls: true, port });
@@ -314,8 +320,8 @@ fn parse_etcd_metrics(
     if let Some(port) = port("http://:") {
         return Some(EtcdMetricsConfig { tls: false, port });
     }
-    let expected = "https://:2379, http://:2381 or off; the address is each node's own";
-    reader.error(node.position, format!("etcd-metrics {text:?} is none of the forms {expected}"));
+    let expected = "https://:2379, http://:2381 or off (defib inserts each node's address)";
+    reader.error(node.position, format!("invalid value {text:?} for `etcd-metrics`; expected {expected}"));
     None
 }
 
@@ -349,7 +355,7 @@ fn parse_single_line(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> O
     let node = map.get(key)?;
     let text = reader.text(node, key)?.trim();
     if text.chars().any(char::is_control) || text.chars().count() > MAX_LINE_CHARS {
-        reader.error(node.position, format!("{key} must be one line of at most {MAX_LINE_CHARS} characters"));
+        reader.error(node.position, format!("`{key}` must be a single line of at most {MAX_LINE_CHARS} characters"));
         return None;
     }
     Some(text.to_owned())

@@ -27,14 +27,17 @@ pub(super) fn check_across_clusters(
     );
     check_unique_machines(reader, clusters);
     reader
-        .check_unique("vm", clusters.iter().flat_map(|parsed| parsed.vms.iter().map(|(vm, position)| (vm, *position))));
+        .check_unique("VM", clusters.iter().flat_map(|parsed| parsed.vms.iter().map(|(vm, position)| (vm, *position))));
     check_api_fallbacks(reader, clusters, listeners);
     for (check, position) in network_checks {
         let is_in_cluster = clusters.iter().flat_map(cluster_addresses).any(|entry| entry.address.ip() == check.ip());
         if !is_in_cluster {
             continue;
         }
-        let text = format!("canary {check} is part of a cluster; it must lie outside to tell whether we are connected");
+        let text = format!(
+            "network check address {check} belongs to a cluster; `canaries` must be outside all clusters to test \
+             defib's own connectivity"
+        );
         reader.error(*position, text);
     }
 }
@@ -45,7 +48,7 @@ struct ClusterAddress {
     address: SocketAddr,
     /// The address with the port that identifies the machine or VIP.
     identity: SocketAddr,
-    /// `node cp1`, or `vip`.
+    /// `node cp1`, or `VIP`.
     label: String,
     position: SourcePosition,
 }
@@ -56,7 +59,7 @@ fn cluster_addresses(parsed: &ParsedCluster) -> Vec<ClusterAddress> {
     if let Some(address) = cluster.vip.as_ref().and_then(super::VipConfig::socket_addr)
         && let Some(position) = parsed.vip_position
     {
-        addresses.push(ClusterAddress { address, identity: address, label: "vip".to_owned(), position });
+        addresses.push(ClusterAddress { address, identity: address, label: "VIP".to_owned(), position });
     }
     for (node, position) in cluster.nodes.iter().zip(&parsed.address_positions) {
         addresses.push(ClusterAddress {
@@ -75,12 +78,11 @@ fn check_unique_machines(reader: &YamlReader<'_>, clusters: &[ParsedCluster]) {
     for (index, parsed) in clusters.iter().enumerate() {
         for ClusterAddress { identity: address, label, position, .. } in cluster_addresses(parsed) {
             let name = &parsed.cluster.name;
-            let (owner, first_use) = owners
-                .entry(address)
-                .or_insert_with(|| (index, format!("on line {}, already: it is {name}'s {label}", position.line)));
+            let (owner, first_use) =
+                owners.entry(address).or_insert_with(|| (index, format!("{name} ({label}, line {})", position.line)));
             if *owner != index {
-                let label = if label == "vip" { "vip" } else { "node address" };
-                reader.error(position, format!("{label} {} belongs to another cluster, {first_use}", address.ip()));
+                let label = if label == "VIP" { "VIP" } else { "node address" };
+                reader.error(position, format!("{label} {} is already used by cluster {first_use}", address.ip()));
             }
         }
     }
@@ -91,16 +93,16 @@ fn check_api_fallbacks(reader: &YamlReader<'_>, clusters: &[ParsedCluster], list
         clusters.iter().filter_map(|parsed| Some((parsed.cluster.api_fallback.as_ref()?, parsed.fallback_positions)))
     };
     let listening = || fallbacks().filter_map(|(fallback, positions)| Some((fallback.listen?, positions.listen?)));
-    reader.check_unique("lifeline", listening());
+    reader.check_unique("`lifeline` address", listening());
     let file = |(fallback, positions): (&'_ ApiFallbackConfig, FallbackPositions)| {
         Some((fallback.kubeconfig.as_ref()?.file.display().to_string(), positions.kubeconfig?))
     };
-    reader.check_unique("kubeconfig", fallbacks().filter_map(file));
+    reader.check_unique("kubeconfig file", fallbacks().filter_map(file));
     for (address, position) in listening() {
         if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
             reader.error(
                 position,
-                format!("lifeline {address} is where defib itself listens; give it a port of its own"),
+                format!("`lifeline` address {address} conflicts with another defib listener; use a different port"),
             );
         }
         // Include the addresses of other clusters, because two API fallbacks that forward to each other also form a
@@ -115,8 +117,8 @@ fn check_api_fallbacks(reader: &YamlReader<'_>, clusters: &[ParsedCluster], list
                 reader.error(
                     position,
                     format!(
-                        "lifeline {address} would lead to itself: {name}'s {label}, on line {line}, has this address and port; \
-                         give the lifeline a port of its own"
+                        "`lifeline` address {address} is also used by cluster {name} ({label}, line {line}), which \
+                         would cause a forwarding loop; use a different port"
                     ),
                 );
             }

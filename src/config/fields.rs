@@ -29,7 +29,8 @@ pub(super) fn parse_keyword<T: Copy>(
     keywords: &[(&'static str, T)],
 ) -> Option<T> {
     let find = |text: &str| keywords.iter().find(|(keyword, _)| *keyword == text).map(|(_, value)| *value);
-    reader.keyword(node.position, reader.text(node, key)?, key, find, keywords.iter().map(|(keyword, _)| *keyword))
+    let label = format!("`{key}` value");
+    reader.keyword(node.position, reader.text(node, key)?, &label, find, keywords.iter().map(|(keyword, _)| *keyword))
 }
 
 /// Parses an address with a port; `port` is the default port.
@@ -42,7 +43,7 @@ pub(super) fn parse_socket_addr(
     let text = reader.text(node, label)?;
     let expected = match port {
         Some(_) => "an address such as 192.0.2.1, 192.0.2.1:6443 or api.example.org",
-        None => "an address with a port such as 192.0.2.1:9",
+        None => "an address with a port, such as 192.0.2.1:9",
     };
     let address = if let Some(port) = port
         && let Ok(ip) = text.parse::<IpAddr>()
@@ -53,7 +54,7 @@ pub(super) fn parse_socket_addr(
     };
     let address = canonicalize_addr(address);
     if address.port() == 0 {
-        reader.error(node.position, format!("{label} {address} has port 0"));
+        reader.error(node.position, format!("invalid port in {label} {address}; expected a port from 1 to 65535"));
         return None;
     }
     if !check_unicast(reader, node.position, label, address.ip()) {
@@ -86,7 +87,7 @@ pub(super) fn check_unicast(reader: &YamlReader<'_>, position: SourcePosition, l
     };
     let is_unicast = !(address.is_unspecified() || address.is_multicast() || unusable);
     if !is_unicast {
-        reader.error(position, format!("{label} {address} is not the address of one machine"));
+        reader.error(position, format!("{label} {address} is not a unicast address"));
     }
     is_unicast
 }

@@ -109,8 +109,8 @@ pub(super) fn parse_hypervisors(reader: &YamlReader<'_>, node: &YamlNode, base_d
 
 fn parse_hypervisor(reader: &YamlReader<'_>, entry: &YamlEntry, base_dir: &Path) -> Option<HypervisorConfig> {
     if let Some(SourcePosition { line, .. }) = find_secret(&entry.value) {
-        let text = "a token's secret stands in this file: write it into a file of its own, and name that file with \
-                    token-secret-file";
+        let text = "token secrets are not allowed in this file; move the secret to a separate file and set \
+                    `token-secret-file` to its path";
         reader.file_error(format!("line {line}: {text}"));
         return None;
     }
@@ -157,7 +157,7 @@ fn parse_proxmox(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> O
 fn parse_endpoints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<ProxmoxEndpoint>> {
     let items = reader.list(node, "endpoints")?;
     if !(1..=MAX_ENDPOINTS).contains(&items.len()) {
-        reader.error(node.position, format!("{} endpoints are not 1 to {MAX_ENDPOINTS}", items.len()));
+        reader.error(node.position, format!("`endpoints` has {} entries; expected 1 to {MAX_ENDPOINTS}", items.len()));
         return None;
     }
     let parsed: Vec<_> = items.iter().filter_map(|item| Some((parse_endpoint(reader, item)?, item.position))).collect();
@@ -169,15 +169,15 @@ fn parse_endpoints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Proxm
 }
 
 fn parse_endpoint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEndpoint> {
-    let text = reader.text(node, "endpoint")?;
+    let text = reader.text(node, "an endpoint")?;
     let endpoint = parse_endpoint_url(text);
     if endpoint.is_none() {
         let reason = if text.starts_with("http://") {
-            "is without TLS, which Proxmox does not serve: write https://"
+            "Proxmox requires TLS, so use https://"
         } else {
-            "is not an address such as https://pve1.example:8006"
+            "expected a URL such as https://pve1.example:8006"
         };
-        reader.error(node.position, format!("endpoint {} {reason}", quote_value(text)));
+        reader.error(node.position, format!("invalid endpoint {}; {reason}", quote_value(text)));
     }
     endpoint
 }
@@ -209,13 +209,13 @@ fn parse_token_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let is_valid = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
     let reason = match user.rsplit_once('@') {
         None => "has no realm",
-        _ if name.is_empty() => "has no name of a token",
+        _ if name.is_empty() => "has no token name",
         Some((user, realm)) if is_valid(user) && is_valid(realm) && is_valid(name) => return Some(text.to_owned()),
-        Some(_) => "has a character that Proxmox does not allow",
+        Some(_) => "contains a character that Proxmox does not allow",
     };
     reader.error(
         node.position,
-        format!("token-id {} {reason}: write USER@REALM!NAME, such as defib@pve!watch", quote_value(text)),
+        format!("`token-id` {} {reason}; expected USER@REALM!NAME, such as defib@pve!watch", quote_value(text)),
     );
     None
 }
@@ -226,12 +226,12 @@ fn parse_trust(reader: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, base
         (Some(_), None) => parse_file_path(reader, map, "ca-file", base_dir).map(ProxmoxTrust::Ca),
         (None, Some(list)) => parse_fingerprints(reader, list).map(ProxmoxTrust::Fingerprints),
         (None, None) => {
-            let text = "proxmox has neither ca-file nor fingerprints: defib must know which certificates to accept";
+            let text = "`proxmox` requires `ca-file` or `fingerprints` to verify the hosts' certificates";
             reader.error(node.position, text.to_owned());
             None
         }
         (Some(_), Some(list)) => {
-            reader.error(list.position, "fingerprints does not stand beside ca-file: leave one of them out".to_owned());
+            reader.error(list.position, "`fingerprints` cannot be used with `ca-file`; remove one of them".to_owned());
             None
         }
     }
@@ -240,7 +240,10 @@ fn parse_trust(reader: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, base
 fn parse_fingerprints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<[u8; SHA256_BYTES]>> {
     let items = reader.list(node, "fingerprints")?;
     if !(1..=MAX_FINGERPRINTS).contains(&items.len()) {
-        reader.error(node.position, format!("{} fingerprints are not 1 to {MAX_FINGERPRINTS}", items.len()));
+        reader.error(
+            node.position,
+            format!("`fingerprints` has {} entries; expected 1 to {MAX_FINGERPRINTS}", items.len()),
+        );
         return None;
     }
     let parsed: Vec<_> = items.iter().filter_map(|item| parse_fingerprint(reader, item)).collect();
@@ -260,18 +263,24 @@ fn parse_hex_byte(pair: &str) -> Option<u8> {
 
 /// `AB:CD:…`, 32 bytes in all.
 fn parse_fingerprint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA256_BYTES]> {
-    let text = reader.text(node, "fingerprint")?;
+    let text = reader.text(node, "a fingerprint")?;
     let bytes: Option<Vec<u8>> = text.split(':').map(parse_hex_byte).collect();
     let length = bytes.as_ref().map(Vec::len);
     let parsed = bytes.and_then(|bytes| bytes.try_into().ok());
     if parsed.is_none() {
         let reason = if length == Some(SHA1_BYTES) {
-            "is a SHA-1; defib needs the SHA-256"
+            "expected SHA-256, found SHA-1"
         } else {
-            "is not a SHA-256 such as AB:CD:…, with 32 pairs"
+            "expected a SHA-256 fingerprint (32 hex pairs, such as AB:CD:…)"
         };
         let command = "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem";
-        reader.error(node.position, format!("fingerprint {} {reason}: on the host, run {command}", quote_value(text)));
+        reader.error(
+            node.position,
+            format!(
+                "invalid fingerprint {}; {reason}. To get it, run `{command}` on the Proxmox host",
+                quote_value(text)
+            ),
+        );
     }
     parsed
 }

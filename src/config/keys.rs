@@ -10,7 +10,7 @@ pub(super) struct KeySpec {
     pub(super) name: &'static str,
     pub(super) required: bool,
     pub(super) value_type: ValueType,
-    /// The description that editors and the manual show, as Markdown. It ends with the default: `; X if left out`.
+    /// The description that editors and the manual show, as Markdown. It ends with the default: `Default: X`.
     pub(super) description: &'static str,
 }
 
@@ -66,317 +66,352 @@ pub(super) const TOP_LEVEL: &[KeySpec] = &[
     optional(
         "mode",
         Keyword(|| read::MODES.map(|(keyword, _)| keyword).to_vec()),
-        "`observe` changes nothing, `ask` proposes actions and waits for your approval, `act` runs the playbooks that you allowed; `observe` if left out",
+        "what defib may do. `observe` changes nothing, `ask` proposes actions and waits for approval, and `act` runs \
+         the allowed playbooks automatically. Default: `observe`",
     ),
-    optional("journal", Text, "the folder for defib's journal, which only defib may use; `journal` if left out"),
+    optional("journal", Text, "the journal directory, for defib's exclusive use. Default: `journal`"),
     optional(
         "listen",
         SOCKET_ADDR,
-        "the loopback address of the dashboard, `/metrics`, `/healthz` and `/readyz`; `127.0.0.1:9870` if left out",
+        "the loopback address for the dashboard, `/metrics`, `/healthz` and `/readyz`. Default: `127.0.0.1:9870`",
     ),
     optional(
         "metrics-listen",
         Either(&SOCKET_ADDR, &Map(METRICS_LISTEN)),
-        "where a Prometheus on another host reads the metrics, such as `192.0.2.10:9871`; nowhere if left out",
+        "the address that a remote Prometheus scrapes, such as `192.0.2.10:9871`. Default: disabled",
     ),
     optional(
         "metrics",
         Keyword(|| metrics::DETAIL_LEVELS.map(|(keyword, _)| keyword).to_vec()),
-        "`full` adds histograms of the probes, every limit and every block; `compact` if left out",
+        "the level of detail. `full` adds probe histograms and series for every rate limit and every block. Default: \
+         `compact`",
     ),
     optional(
         "names",
         List(&Text, read::MAX_HOST_NAMES),
-        "further host names under which a proxy reaches the dashboard. Messages link to the first one",
+        "additional host names under which a reverse proxy serves the dashboard. Notifications link to the first name",
     ),
     optional(
         "playbooks",
         Text,
-        "a folder with your own playbooks, in files that end with `.yaml` or `.yml`. One with the name of a built-in one replaces it",
+        "a directory of custom playbooks (`.yaml` or `.yml` files). A custom playbook replaces a built-in playbook \
+         of the same name",
     ),
     optional(
         "canaries",
         List(&SOCKET_ADDR, read::MAX_NETWORK_CHECKS),
-        "network check addresses, with ports, outside the clusters. If none of them and no cluster answers, defib's own network is broken",
+        "network check addresses (with ports) outside the clusters. If these addresses and all clusters are \
+         unreachable, defib assumes that it has lost network connectivity",
     ),
     optional(
         "thresholds",
         Thresholds,
-        "changed thresholds and delays of findings, for all clusters, such as `{ etcd-slow-disk: { fsync-from: 50ms } }`",
+        "overrides for the thresholds and delays of findings in all clusters, such as `{ etcd-slow-disk: { \
+         fsync-from: 50ms } }`",
     ),
-    optional("disruptive", Map(DISRUPTIVE), "how often machines may be rebooted, by all playbooks together"),
+    optional("disruptive", Map(DISRUPTIVE), "rate limits for node reboots, across all playbooks"),
     optional(
         "notify",
         List(&Map(RECEIVER), notify::MAX_RECEIVERS),
-        "who gets messages about an outage, and who notices when defib is gone",
+        "the receivers for outage notifications and for defib's heartbeat",
     ),
-    optional("logs", Map(LOGS), "where Talos machines send their logs; defib receives none if this is left out"),
+    optional("logs", Map(LOGS), "the receiver for logs that Talos nodes send. Default: disabled"),
     optional(
         "hypervisors",
         NamedMaps(HYPERVISOR, hypervisors::MAX_HYPERVISORS),
-        "what your nodes' virtual machines run on, each with a name of your choice",
+        "the hypervisors that run the nodes' VMs, keyed by a name of your choice",
     ),
-    required("clusters", List(&Map(CLUSTER), read::MAX_CLUSTERS), "the clusters to watch"),
+    required("clusters", List(&Map(CLUSTER), read::MAX_CLUSTERS), "the clusters to monitor"),
 ];
 
 pub(super) const HYPERVISOR: &[KeySpec] =
-    &[required("proxmox", Map(PROXMOX), "a Proxmox VE cluster, or a host that stands alone")];
+    &[required("proxmox", Map(PROXMOX), "a Proxmox VE cluster or standalone host")];
 
 pub(super) const PROXMOX: &[KeySpec] = &[
     required(
         "endpoints",
         List(&Pattern("^https://[^/@ ]+/?$"), hypervisors::MAX_ENDPOINTS),
-        "the addresses of its hosts, such as `https://pve1.example:8006`; any one answers for all",
+        "the URLs of the Proxmox hosts, such as `https://pve1.example:8006`. Any host can serve requests for the \
+         whole Proxmox cluster",
     ),
-    required("token-id", TOKEN_ID, "the API token with which defib watches, as `USER@REALM!NAME`"),
-    required("token-secret-file", Text, "a file whose first line is that token's secret; never the secret itself"),
-    optional("ca-file", Text, "the CA of the hosts' certificates, as PEM: `/etc/pve/pve-root-ca.pem` of any host"),
+    required("token-id", TOKEN_ID, "the API token for monitoring, as `USER@REALM!NAME`"),
+    required(
+        "token-secret-file",
+        Text,
+        "the path of a file with the token secret on its first line. Inline secrets are not allowed",
+    ),
+    optional(
+        "ca-file",
+        Text,
+        "the CA certificate for the Proxmox hosts (PEM), found at `/etc/pve/pve-root-ca.pem` on any host",
+    ),
     optional(
         "fingerprints",
         List(&Pattern("^[0-9A-Fa-f]{2}(:[0-9A-Fa-f]{2}){31}$"), hypervisors::MAX_FINGERPRINTS),
-        "instead of a CA: the SHA-256 of each host's certificate",
+        "the SHA-256 fingerprint of each host's certificate, as an alternative to `ca-file`",
     ),
-    optional("act", Map(WRITE_TOKEN), "the API token with which defib acts on VMs; it does not if this is left out"),
+    optional("act", Map(WRITE_TOKEN), "the API token for actions on VMs. Without it, defib only monitors VMs"),
 ];
 
 pub(super) const WRITE_TOKEN: &[KeySpec] = &[
     required("token-id", TOKEN_ID, "the API token, as `USER@REALM!NAME`"),
-    required("token-secret-file", Text, "a file whose first line is its secret; never the secret itself"),
+    required(
+        "token-secret-file",
+        Text,
+        "the path of a file with the token secret on its first line. Inline secrets are not allowed",
+    ),
 ];
 
 pub(super) const METRICS_LISTEN: &[KeySpec] = &[
-    required("address", SOCKET_ADDR, "an address of this host, with a port"),
-    optional("certificate", Text, "the certificate that defib shows, as PEM; without TLS if left out"),
-    optional("key", Text, "the key of that certificate, as PEM"),
-    optional("token-file", Text, "a file whose first line is the token that a scrape must show; none if left out"),
+    required("address", SOCKET_ADDR, "the local address and port to listen on"),
+    optional("certificate", Text, "the TLS server certificate (PEM). Default: no TLS"),
+    optional("key", Text, "the certificate's private key (PEM)"),
+    optional(
+        "token-file",
+        Text,
+        "the path of a file whose first line is the bearer token that scrapers must send. Default: no authentication",
+    ),
 ];
 
 pub(super) const LOGS: &[KeySpec] = &[
-    required("listen", SOCKET_ADDR, "an address of this host, with a port for TCP and UDP, such as `192.0.2.10:6050`"),
+    required("listen", SOCKET_ADDR, "the local address and port to listen on (TCP and UDP), such as `192.0.2.10:6050`"),
     optional(
         "mebibytes",
         Number(1, logs::MAX_MEBIBYTES),
-        "how much of the disk the lines of all machines may take; 64 if left out",
+        "the maximum disk space for the logs of all nodes, in MiB. Default: 64",
     ),
 ];
 
 pub(super) const DISRUPTIVE: &[KeySpec] = &[
-    optional("per-node", Limit, "on one node; `3 per 24h` if left out"),
-    optional("per-fleet", Limit, "in all clusters together; `6 per 1h` if left out"),
+    optional("per-node", Limit, "the limit for each node. Default: `3 per 24h`"),
+    optional("per-fleet", Limit, "the limit across all clusters. Default: `6 per 1h`"),
 ];
 
 pub(super) const RECEIVER: &[KeySpec] = &[
     required("name", Name, "a name of your choice"),
-    required(
-        "to",
-        Keyword(|| notify::RECEIVER_KINDS.map(|(keyword, _)| keyword).to_vec()),
-        "what the receiver understands",
-    ),
+    required("to", Keyword(|| notify::RECEIVER_KINDS.map(|(keyword, _)| keyword).to_vec()), "the receiver type"),
     optional(
         "url-file",
         Text,
-        "a file whose first line is the address; never the address itself. Required, except for a command",
+        "the path of a file with the receiver's URL on its first line. Inline URLs are not allowed. Required for all \
+         types except `command`",
     ),
     optional(
         "token-file",
         Text,
-        "a file whose first line is a token, sent as `Authorization: Bearer`. Required for PagerDuty: its integration key",
+        "the path of a file with a token on its first line, sent as `Authorization: Bearer`. Required for PagerDuty, \
+         where it is the integration key",
     ),
-    optional("secret-file", Text, "a file whose first line is a secret that signs what a webhook is sent"),
-    optional("ca", Text, "the CA of the receiver's certificate; those that this host trusts if left out"),
+    optional("secret-file", Text, "the path of a file whose first line is the secret for signing webhook payloads"),
+    optional("ca", Text, "the CA certificate for verifying the receiver. Default: the system trust store"),
     optional(
         "quiet",
         Map(QUIET_HOURS),
-        "for ntfy, Discord, Telegram, webhooks and commands: the hours when only an outage, and what needs you, makes a sound",
+        "quiet hours, during which notifications are silent unless there is an outage or an operator must act (ntfy, \
+         Discord, Telegram, webhooks and commands)",
     ),
     optional(
         "seen-url-file",
         Text,
-        "for ntfy: a file whose first line is the address of a second topic. The button *I have seen it* writes there, and defib reads it",
+        "the path of a file with the URL of a second ntfy topic on its first line. The acknowledge button publishes \
+         to this topic and defib subscribes to it (ntfy only)",
     ),
     optional(
         "people",
         List(&Text, notify::MAX_PEOPLE),
-        "with `seen-url-file`: names that get a button each; one button without a name if left out",
+        "the names of operators, who each get an acknowledge button. Requires `seen-url-file`. Default: a single \
+         unnamed button",
     ),
     optional(
         "chat",
         Pattern("^(-?[0-9]+|@[A-Za-z0-9_]+)$"),
-        "required for Telegram: the chat's id in quotes, or `\"@CHANNEL\"`",
+        "the Telegram chat ID in quotes, or `\"@CHANNEL\"`. Required for Telegram",
     ),
     optional(
         "command",
         List(&Text, notify::MAX_COMMAND_ARGS),
-        "required for a command: the program and its arguments. No shell reads them",
+        "the executable and its arguments, run without a shell. Required for type `command`",
     ),
     optional(
         "input",
         Keyword(|| notify::INPUT_FORMATS.map(|(keyword, _)| keyword).to_vec()),
-        "for a command: the form in which the program reads the message; `text` if left out",
+        "the format in which a command receives the notification. Default: `text`",
     ),
 ];
 
 pub(super) const QUIET_HOURS: &[KeySpec] = &[
-    required("from", TIME_OF_DAY, "when it begins, as HH:MM"),
-    required("to", TIME_OF_DAY, "when it ends, as HH:MM"),
+    required("from", TIME_OF_DAY, "the start time (HH:MM)"),
+    required("to", TIME_OF_DAY, "the end time (HH:MM)"),
     optional(
         "offset",
         TIME_ZONE,
-        "the time zone, such as `Europe/Berlin`, or a fixed distance from UTC, such as `\"+01:00\"`; UTC if left out",
+        "a time zone such as `Europe/Berlin`, or a fixed UTC offset such as `\"+01:00\"`. Default: UTC",
     ),
 ];
 
 pub(super) const CLUSTER: &[KeySpec] = &[
-    required("name", Name, "the name on every screen: a-z, 0-9, `.` and `-`. Begin it with a letter or a digit"),
-    optional("owner", Text, "whom to call when it fails. Every screen and message about an outage shows it"),
-    optional(
-        "runbook",
-        Text,
-        "where your own instructions for an outage are, such as a link. It is shown like `owner`",
-    ),
+    required("name", Name, "the cluster's display name. Use a-z, 0-9, `.` and `-`, and start with a letter or digit"),
+    optional("owner", Text, "the contact for outages, shown on every outage screen and notification"),
+    optional("runbook", Text, "a link or reference to your outage runbook, shown with `owner`"),
     optional(
         "vip",
         Text,
-        "the control plane endpoint as your kubeconfig has it: a floating address, a load balancer or a DNS name. Without a port it has the one that kubeadm publishes, or 6443. Clusters may share its address, each with its own port",
+        "the control plane endpoint from your kubeconfig (a VIP, load balancer or DNS name). The port defaults to \
+         the one that kubeadm publishes, or 6443. Clusters can share an address if their ports differ",
     ),
     optional(
         "vip-provider",
         Keyword(|| vip::PROVIDERS.map(|(keyword, _)| keyword).to_vec()),
-        "what provides `vip`. Behind a `load-balancer` defib draws no conclusion about a node that holds the address; detected if left out",
+        "the component that provides `vip`. With `load-balancer`, defib does not assume that a node holds the \
+         address. Default: detected automatically",
     ),
     optional(
         "arm",
         List(&Name, cluster::MAX_ALLOWED_PLAYBOOKS),
-        "playbooks that may run, of those that were tested on real components",
+        "the playbooks that are allowed to run. Only for playbooks that were tested on real components",
     ),
     optional(
         "arm-unproven",
         List(&Name, cluster::MAX_ALLOWED_PLAYBOOKS),
-        "playbooks that may run although they were tested only in simulation. Put your own here",
+        "the playbooks that are allowed to run although they were tested only in simulation. List custom playbooks \
+         here",
     ),
     optional(
         "maintenance",
         List(&Map(MAINTENANCE_WINDOW), maintenance::MAX_WINDOWS),
-        "times when defib must not act (not the times when it may)",
+        "maintenance windows, during which defib must not act",
     ),
     optional(
         "ports",
         Map(PORTS),
-        "where the parts of every node listen. Nodes of two clusters may share an address if all three ports differ",
+        "the ports that each node listens on. Nodes in two clusters can share an address if all three ports differ",
     ),
-    required("nodes", List(&Map(NODE), cluster::MAX_NODES), "the control-plane nodes, and no workers"),
+    required("nodes", List(&Map(NODE), cluster::MAX_NODES), "the control plane nodes. Do not list worker nodes"),
     optional(
         "kubernetes",
         Map(KUBERNETES),
-        "the credential for the API servers: `ca`, `certificate` and `key`, or a `kubeconfig`. Tokens and login programs do not work",
+        "the credential for the API servers, either `ca`, `certificate` and `key`, or `kubeconfig`. Tokens and exec \
+         plugins are not supported",
     ),
-    optional("etcd", Map(PEM), "the credential for etcd; defib asks Talos about etcd if this is left out"),
+    optional("etcd", Map(PEM), "the credential for etcd. Without it, defib queries etcd through Talos"),
     optional(
         "etcd-metrics",
         Pattern("^(off|https?://:[0-9]+/?)$"),
-        "where etcd serves its metrics on each node: `https://:2379`, `https://:2383` from Talos 1.14 on, `http://:2381`, or `off`; with an `etcd` credential, `https` on etcd's port if left out",
+        "the etcd metrics endpoint on each node, such as `https://:2379`, `https://:2383` (Talos 1.14 and later), \
+         `http://:2381` or `off`. Default: `https` on the etcd port if `etcd` is set",
     ),
-    optional("talos", Map(TALOS), "the credential for the machines; without it defib only observes"),
+    optional("talos", Map(TALOS), "the credential for the Talos API. Without it, defib only observes"),
     optional(
         "hypervisor",
         Name,
-        "what the nodes' virtual machines run on: a name under `hypervisors`; defib sees nothing of the hosts if this is left out",
+        "the name of the entry in `hypervisors` that runs the nodes' VMs. Without it, defib does not monitor the hosts",
     ),
     optional(
         "cluster-api",
         Map(CLUSTER_API),
-        "if Cluster API manages it: where defib reads whether a machine is paused, remediated or soon replaced",
+        "the Cluster API management cluster, where defib checks whether a Machine is paused, being remediated or \
+         about to be replaced",
     ),
-    optional("snapshots", Map(SNAPSHOTS), "regular copies of etcd's data on this host. Needs `etcd`"),
+    optional("snapshots", Map(SNAPSHOTS), "scheduled etcd snapshots, stored on this host. Requires `etcd`"),
     optional(
         "lifeline",
         Map(API_FALLBACK),
-        "an API fallback: a way to the API servers that works without the VIP. Needs `kubernetes`",
+        "the API fallback, which provides access to the API servers when the VIP is down. Requires `kubernetes`",
     ),
     optional(
         "thresholds",
         Thresholds,
-        "changed thresholds and delays of findings, for this cluster. They override those for all clusters",
+        "overrides for the thresholds and delays of findings in this cluster. They take precedence over the \
+         top-level `thresholds`",
     ),
 ];
 
 pub(super) const MAINTENANCE_WINDOW: &[KeySpec] = &[
-    required("days", List(&Keyword(|| maintenance::DAYS.to_vec()), 7), "the days on which it begins"),
-    required("from", TIME_OF_DAY, "when it begins, as HH:MM"),
-    required("to", TIME_OF_DAY, "when it ends, as HH:MM; an end before the beginning is on the next day"),
+    required("days", List(&Keyword(|| maintenance::DAYS.to_vec()), 7), "the days on which the window starts"),
+    required("from", TIME_OF_DAY, "the start time (HH:MM)"),
+    required("to", TIME_OF_DAY, "the end time (HH:MM). If it is earlier than `from`, the window ends on the next day"),
     optional(
         "offset",
         TIME_ZONE,
-        "the time zone, such as `Europe/Berlin`, or a fixed distance from UTC, such as `\"+01:00\"`; UTC if left out",
+        "a time zone such as `Europe/Berlin`, or a fixed UTC offset such as `\"+01:00\"`. Default: UTC",
     ),
     required(
         "hold",
         Keyword(|| maintenance::BLOCKED_CLASSES.map(|(keyword, _)| keyword).to_vec()),
-        "what defib must not do: `everything`, or with `disruptive` only reboots",
+        "the actions to block, either `everything` or `disruptive` (reboots only)",
     ),
 ];
 
 pub(super) const PORTS: &[KeySpec] = &[
-    optional("apiserver", PORT, "kube-apiserver; 6443 if left out"),
-    optional("etcd", PORT, "etcd's clients; 2379 if left out"),
-    optional("talos", PORT, "Talos's API; 50000 if left out"),
+    optional("apiserver", PORT, "the kube-apiserver port. Default: 6443"),
+    optional("etcd", PORT, "the etcd client port. Default: 2379"),
+    optional("talos", PORT, "the Talos API port. Default: 50000"),
 ];
 
 pub(super) const NODE: &[KeySpec] = &[
     required(
         "name",
         Name,
-        "usually the machine's host name. Under another name, defib demands the host name that the machine showed at first",
+        "the node name, usually its host name. If the two differ, defib expects the host name that the node first \
+         reported",
     ),
-    required("address", Text, "its own address, never the VIP"),
+    required("address", Text, "the node's own IP address, not the VIP"),
     optional(
         "vm",
         Number(cluster::MIN_VM_ID, cluster::MAX_VM_ID),
-        "with a `hypervisor`: the id of its virtual machine; defib finds it by the machine's UUID if this is left out",
+        "the node's VM ID. Requires `hypervisor`. Default: looked up by the node's UUID",
     ),
 ];
 
 pub(super) const KUBERNETES: &[KeySpec] = &[
-    optional("ca", Text, "the CA that signed the API servers' certificates, as PEM"),
-    optional("certificate", Text, "defib's certificate, as PEM"),
-    optional("key", Text, "the key of that certificate, as PEM"),
-    optional("kubeconfig", Text, "instead of the three: a kubeconfig whose user has a client certificate"),
-    optional("context", Text, "the context in that kubeconfig; its current one if left out"),
+    optional("ca", Text, "the CA certificate for verifying the API servers (PEM)"),
+    optional("certificate", Text, "defib's client certificate (PEM)"),
+    optional("key", Text, "the client certificate's private key (PEM)"),
+    optional(
+        "kubeconfig",
+        Text,
+        "a kubeconfig with a client certificate, as an alternative to `ca`, `certificate` and `key`",
+    ),
+    optional("context", Text, "the kubeconfig context. Default: the current context"),
 ];
 
 pub(super) const PEM: &[KeySpec] = &[
-    required("ca", Text, "the CA that signed the servers' certificates, as PEM"),
-    required("certificate", Text, "defib's certificate, as PEM"),
-    required("key", Text, "the key of that certificate, as PEM"),
+    required("ca", Text, "the CA certificate for verifying the servers (PEM)"),
+    required("certificate", Text, "defib's client certificate (PEM)"),
+    required("key", Text, "the client certificate's private key (PEM)"),
 ];
 
 pub(super) const TALOS: &[KeySpec] = &[
-    required("talosconfig", Text, "a file that `talosctl config new` wrote"),
-    optional("context", Text, "the context in that file; its current one if left out"),
+    required("talosconfig", Text, "a talosconfig created with `talosctl config new`"),
+    optional("context", Text, "the talosconfig context. Default: the current context"),
 ];
 
 pub(super) const CLUSTER_API: &[KeySpec] = &[
-    required("kubeconfig", Text, "a kubeconfig of the management cluster, whose user has a client certificate"),
-    optional("context", Text, "the context in that kubeconfig; its current one if left out"),
-    optional("namespace", Name, "the namespace of the object `Cluster`; `default` if left out"),
-    optional("name", Name, "the name of that object; this cluster's `name` if left out"),
+    required("kubeconfig", Text, "a kubeconfig for the management cluster, with a client certificate"),
+    optional("context", Text, "the kubeconfig context. Default: the current context"),
+    optional("namespace", Name, "the namespace of the `Cluster` object. Default: `default`"),
+    optional("name", Name, "the name of the `Cluster` object. Default: this cluster's `name`"),
 ];
 
 pub(super) const SNAPSHOTS: &[KeySpec] = &[
-    required("every", Duration, "the time from one snapshot to the next: 1m to 30 days"),
-    optional("keep", Number(1, snapshots::MAX_KEEP), "how many are kept; 14 if left out"),
-    required("folder", Text, "where they are kept; defib makes the folder"),
+    required("every", Duration, "the interval between snapshots, from 1m to 30 days"),
+    optional("keep", Number(1, snapshots::MAX_KEEP), "the number of snapshots to keep. Default: 14"),
+    required("folder", Text, "the snapshot directory, which defib creates if needed"),
 ];
 
 pub(super) const API_FALLBACK: &[KeySpec] = &[
-    optional("listen", SOCKET_ADDR, "defib forwards connections from here to a ready API server"),
-    optional("connections", Number(1, api_fallback::MAX_CONNECTIONS), "how many at once; 256 if left out"),
-    optional("kubeconfig", Map(KUBECONFIG), "a kubeconfig for people, which defib keeps up to date"),
+    optional("listen", SOCKET_ADDR, "the local address from which defib forwards connections to a ready API server"),
+    optional(
+        "connections",
+        Number(1, api_fallback::MAX_CONNECTIONS),
+        "the maximum number of concurrent connections. Default: 256",
+    ),
+    optional("kubeconfig", Map(KUBECONFIG), "a kubeconfig for operators, which defib keeps up to date"),
 ];
 
 pub(super) const KUBECONFIG: &[KeySpec] = &[
-    required("file", Text, "the file that defib writes"),
-    optional("from", Text, "a kubeconfig of yours: defib copies its user, and does not change it"),
-    optional("context", Text, "the context in that kubeconfig; its current one if left out"),
-    optional("tls-server-name", Text, "the name that the API servers' certificates must have"),
+    required("file", Text, "the path of the kubeconfig that defib writes"),
+    optional("from", Text, "an existing kubeconfig to copy the user from. defib does not modify this file"),
+    optional("context", Text, "the context in the `from` kubeconfig. Default: the current context"),
+    optional("tls-server-name", Text, "the server name for verifying the API servers' certificates"),
 ];

@@ -42,14 +42,14 @@ pub(super) fn parse_logs(
 fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
     let address = canonicalize_addr(reader.parse(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
     let reason = if address.port() == 0 {
-        "has port 0: write a port from 1 to 65535"
+        "has an invalid port; expected a port from 1 to 65535"
     } else if address.ip().is_multicast() {
-        "is the address of a group: write one of this host"
+        "is a multicast address; expected an address of this host"
     } else if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
-        "is where the dashboard or the metrics are served: write another port"
+        "conflicts with the dashboard or metrics listener; use a different port"
     } else {
         return Some(address);
     };
-    reader.error(node.position, format!("listen {address} {reason}"));
+    reader.error(node.position, format!("`listen` address {address} {reason}"));
     None
 }

@@ -66,7 +66,7 @@ fn parse_time_range(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Mainte
     let (to, position) = to?;
     let (zone, name) = offset?;
     if from == to {
-        reader.error(position, "from and to are the same; a whole day is 00:00 to 24:00".to_owned());
+        reader.error(position, "`from` and `to` must differ; for a whole day, use 00:00 to 24:00".to_owned());
         return None;
     }
     let minutes = if to > from { to - from } else { MINUTES_PER_DAY - from + to };
@@ -86,7 +86,7 @@ fn parse_time_range(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Mainte
 fn parse_days(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[bool; 7]> {
     let items = reader.list(node, "days")?;
     if items.is_empty() {
-        reader.error(node.position, format!("days is empty; it lists some of {}", DAYS.join(", ")));
+        reader.error(node.position, format!("`days` is empty; expected one or more of {}", DAYS.join(", ")));
         return None;
     }
     let mut days = [false; 7];
@@ -112,7 +112,10 @@ fn parse_time_of_day(reader: &YamlReader<'_>, node: &YamlNode, key: &str, max: u
     {
         return Some(minute);
     }
-    reader.error(node.position, format!("{key} {} is not a time of the day such as 02:30", quote_value(text)));
+    reader.error(
+        node.position,
+        format!("invalid value {} for `{key}`; expected a time of day such as 02:30", quote_value(text)),
+    );
     None
 }
 
@@ -143,7 +146,7 @@ fn parse_time_zone(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(ZoneOffs
     match time_zone::load_zone(text) {
         Ok(zone) => Some((zone, text.to_owned())),
         Err(reason) => {
-            reader.error(node.position, format!("offset {} {reason}", quote_value(text)));
+            reader.error(node.position, format!("invalid value {} for `offset`; {reason}", quote_value(text)));
             None
         }
     }

@@ -66,14 +66,14 @@ fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listen: Option<So
     let expected = "an address with a port, such as 192.0.2.10:9871";
     let address = canonicalize_addr(reader.parse(node, "metrics-listen", expected)?);
     let reason = if address.port() == 0 {
-        "has port 0: write a port from 1 to 65535"
+        "has an invalid port; expected a port from 1 to 65535"
     } else if address.ip().is_multicast() {
-        "is the address of a group: write one of this host"
+        "is a multicast address; expected an address of this host"
     } else if listen.is_some_and(|listen| listeners_conflict(listen, address)) {
-        "is where the dashboard is served (`listen`): write another port"
+        "conflicts with the dashboard listener (`listen`); use a different port"
     } else {
         return Some(address);
     };
-    reader.error(node.position, format!("metrics-listen {address} {reason}"));
+    reader.error(node.position, format!("`metrics-listen` address {address} {reason}"));
     None
 }

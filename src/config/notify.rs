@@ -220,40 +220,49 @@ fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Rec
             let mut names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
             let last = names.pop().unwrap_or_default();
             let others = if names.is_empty() { String::new() } else { names.join(", ") + " and " };
-            reader.error(node.position, format!("{key} is only for {others}{last}"));
+            reader.error(node.position, format!("`{key}` is only supported for {others}{last} receivers"));
         }
     }
     for key in ["url-file", "ca"] {
         if let Some(node) = map.get(key)
             && receiver.kind == ReceiverKind::Command
         {
-            reader.error(node.position, format!("a command takes no {key}: its program has its own configuration"));
+            reader.error(
+                node.position,
+                format!("`{key}` is not supported for command receivers; configure this in the command itself"),
+            );
         }
     }
     if let Some(node) = map.get("people")
         && receiver.kind == ReceiverKind::Ntfy
         && map.get("seen-url-file").is_none()
     {
-        reader.error(node.position, "people needs seen-url-file: their buttons write to that topic".to_owned());
+        reader.error(
+            node.position,
+            "`people` requires `seen-url-file`, the topic that the buttons publish to".to_owned(),
+        );
     }
     if let Some(node) = map.get("seen-url-file")
         && receiver.url_file.is_some()
         && receiver.seen_url_file == receiver.url_file
     {
-        reader.error(node.position, "seen-url-file names a second topic, not that of url-file".to_owned());
+        reader.error(node.position, "`seen-url-file` must point to a different topic than `url-file`".to_owned());
     }
 }
 
 fn parse_string_list(reader: &YamlReader<'_>, node: &YamlNode, key: &str, max: usize) -> Vec<String> {
     let items = reader.list_up_to(node, key, max).unwrap_or_default();
-    items.iter().filter_map(|item| reader.text(item, &format!("each entry of {key}"))).map(str::to_owned).collect()
+    items.iter().filter_map(|item| reader.text(item, &format!("each entry of `{key}`"))).map(str::to_owned).collect()
 }
 
 fn parse_chat_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let text = reader.text(node, "chat")?;
     let is_channel = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if text.parse::<i64>().is_err() && !text.strip_prefix('@').is_some_and(is_channel) {
-        reader.error(node.position, "chat is a chat's id, such as \"-1001234567890\", or \"@CHANNEL\"".to_owned());
+        reader.error(
+            node.position,
+            "invalid value for `chat`; expected a chat ID such as \"-1001234567890\", or \"@CHANNEL\"".to_owned(),
+        );
     }
     Some(text.to_owned())
 }
@@ -263,7 +272,10 @@ fn parse_chat_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
 fn parse_command(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Vec<String> {
     let Some(items) = reader.list(node, "command") else { return Vec::new() };
     if items.is_empty() {
-        reader.error(node.position, "command is a program and its arguments, such as [apprise, -v]".to_owned());
+        reader.error(
+            node.position,
+            "`command` is empty; expected an executable and its arguments, such as [apprise, -v]".to_owned(),
+        );
     }
     let mut argv = parse_string_list(reader, node, "command", MAX_COMMAND_ARGS);
     if let Some(program) = argv.first_mut()
@@ -288,7 +300,7 @@ pub(super) fn parse_file_path(
         // The line itself is not quoted, because it contains the secret.
         let line = node.position.line;
         reader.file_error(format!(
-            "line {line}: {key} is the path of a file that holds the address, not the address itself"
+            "line {line}: `{key}` must be the path of a file that contains the URL, not the URL itself"
         ));
         return None;
     }

@@ -162,7 +162,7 @@ fn parse_sources(
         };
         let name = source.playbook.name.clone();
         if let Some(existing) = custom.get(&name) {
-            let text = format!("playbook {name} is in {} already", existing.display());
+            let text = format!("playbook {name} is already defined in {}", existing.display());
             problems.push(YamlError::for_file(file, text));
             continue;
         }
@@ -209,8 +209,8 @@ pub fn skipped_files_warning(dir: &Path) -> Option<String> {
     if names.is_empty() {
         return None;
     }
-    let rule = "The name of a playbook ends with .yaml or .yml, and it lies in that folder itself";
-    Some(format!("not read in {}: {}. {rule}", dir.display(), names.join(", ")))
+    let rule = "Playbook files must end in .yaml or .yml and cannot be in a subdirectory";
+    Some(format!("ignored in {}: {}. {rule}", dir.display(), names.join(", ")))
 }
 
 /// Editors, git and Kubernetes keep their own files under such names.
@@ -226,7 +226,7 @@ fn is_playbook_file(path: &Path) -> bool {
 /// Returns the playbook files in a directory, sorted by name.
 fn list_playbook_files(dir: &Path) -> Result<Vec<PathBuf>, YamlErrors> {
     let fail = |text: String| YamlErrors(vec![YamlError::for_file(dir, text)]);
-    let unreadable = |error: std::io::Error| fail(format!("cannot be read: {error}"));
+    let unreadable = |error: std::io::Error| fail(format!("cannot read the directory: {error}"));
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
@@ -234,7 +234,7 @@ fn list_playbook_files(dir: &Path) -> Result<Vec<PathBuf>, YamlErrors> {
             continue;
         }
         if files.len() == MAX_FILES {
-            return Err(fail(format!("holds more than {MAX_FILES} playbooks")));
+            return Err(fail(format!("too many playbooks (maximum {MAX_FILES})")));
         }
         files.push(path);
     }

@@ -127,7 +127,7 @@ fn parse_document(
     require_clusters: bool,
 ) -> Option<(Config, Vec<AllowedPlaybook>, Option<SourcePosition>)> {
     let root = yaml::parse(reader)?;
-    let map = reader.map(&root, "the file", &key_names(keys::TOP_LEVEL))?;
+    let map = reader.map(&root, "the configuration", &key_names(keys::TOP_LEVEL))?;
     let base_dir = file.parent().unwrap_or(Path::new(""));
     let text = |key: &str| map.get(key).and_then(|node| reader.text(node, key));
     let mode = parse_mode(reader, &map);
@@ -227,8 +227,10 @@ pub fn override_disruptive_limit(disruptive: &mut DisruptionLimits, key: &str, v
         match key {
             "per-node" => disruptive.per_node = reader.limit(&node, key)?,
             "per-fleet" => disruptive.per_fleet = reader.limit(&node, key)?,
-            _ => reader
-                .error(node.position, format!("no figure {key}; there are {}", key_names(keys::DISRUPTIVE).join(", "))),
+            _ => reader.error(
+                node.position,
+                format!("unknown setting `{key}`; expected one of {}", key_names(keys::DISRUPTIVE).join(", ")),
+            ),
         }
         Some(())
     });
@@ -238,7 +240,7 @@ pub fn override_disruptive_limit(disruptive: &mut DisruptionLimits, key: &str, v
 fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
     let address = canonicalize_addr(reader.parse(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
     if !address.ip().is_loopback() {
-        let text = format!("listen {address} is reachable from outside; only a loopback address is served");
+        let text = format!("`listen` must be a loopback address; {address} is reachable from other hosts");
         reader.error(node.position, text);
         return None;
     }
@@ -249,31 +251,35 @@ fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketA
 fn parse_host_names(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
     let items = reader.list_up_to(node, "names", MAX_HOST_NAMES).unwrap_or_default();
     let parse_item = |node: &YamlNode| {
-        let name = reader.text(node, "name")?;
+        let name = reader.text(node, "a host name")?;
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
         if name.is_empty() || !name.chars().all(is_allowed) {
-            reader.error(node.position, format!("name {name} is no host's name, such as ops.example (without a port)"));
+            reader.error(
+                node.position,
+                format!("invalid host name {name:?}; expected a name without a port, such as ops.example"),
+            );
             return None;
         }
         Some((name.to_owned(), node.position))
     };
     let names: Vec<_> = items.iter().filter_map(parse_item).collect();
-    reader.check_unique("name", names.iter().map(|(name, position)| (name, *position)));
+    reader.check_unique("host name", names.iter().map(|(name, position)| (name, *position)));
     names.into_iter().map(|(name, _)| name).collect()
 }
 
 fn parse_network_checks(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
     let items = reader.list_up_to(node, "canaries", MAX_NETWORK_CHECKS).unwrap_or_default();
-    let parse_item = |node| parse_socket_addr(reader, node, "canary", None).map(|address| (address, node.position));
+    let parse_item =
+        |node| parse_socket_addr(reader, node, "network check address", None).map(|address| (address, node.position));
     let network_checks: Vec<_> = items.iter().filter_map(parse_item).collect();
-    reader.check_unique("canary", network_checks.iter().copied());
+    reader.check_unique("network check address", network_checks.iter().copied());
     network_checks
 }
 
 fn parse_clusters(reader: &YamlReader<'_>, node: &YamlNode, globals: &GlobalSettings<'_>) -> Vec<ParsedCluster> {
     let Some(items) = reader.list_up_to(node, "clusters", MAX_CLUSTERS) else { return Vec::new() };
     if items.is_empty() {
-        reader.error(node.position, "clusters is empty; at least one is watched".to_owned());
+        reader.error(node.position, "`clusters` is empty; expected at least one cluster".to_owned());
     }
     items.iter().filter_map(|item| cluster::parse_cluster(reader, item, globals)).collect()
 }

@@ -16,7 +16,7 @@ pub fn config_schema() -> Value {
     let mut schema = object_schema(keys::TOP_LEVEL);
     if let Value::Object(schema) = &mut schema {
         schema.insert("$schema".to_owned(), json!("https://json-schema.org/draft/2020-12/schema"));
-        schema.insert("title".to_owned(), json!("The configuration of defib"));
+        schema.insert("title".to_owned(), json!("defib configuration"));
         schema.insert("$defs".to_owned(), json!({ "thresholds": thresholds_schema() }));
     }
     schema

@@ -40,7 +40,7 @@ pub(super) fn parse_snapshots(
     if !has_etcd {
         reader.error(
             node.position,
-            "snapshots need the key \"etcd\" beside them: a certificate that etcd takes".to_owned(),
+            "`snapshots` requires an etcd client certificate (`etcd`) in the same cluster".to_owned(),
         );
     }
     let interval = reader.required(&map, "every").and_then(|node| parse_interval(reader, node));
@@ -52,11 +52,17 @@ pub(super) fn parse_snapshots(
 fn parse_interval(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     let text = reader.text(node, "every")?;
     let Ok(interval) = humantime::parse_duration(text) else {
-        reader.error(node.position, format!("every {} is not a duration such as 6h or 1day", quote_value(text)));
+        reader.error(
+            node.position,
+            format!("invalid value {} for `every`; expected a duration such as 6h or 1day", quote_value(text)),
+        );
         return None;
     };
     if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&interval) {
-        reader.error(node.position, format!("every {} is not between 1m and 30 days", quote_value(text)));
+        reader.error(
+            node.position,
+            format!("invalid value {} for `every`; expected a duration from 1m to 30 days", quote_value(text)),
+        );
         return None;
     }
     Some(interval)

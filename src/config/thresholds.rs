@@ -68,8 +68,8 @@ pub fn override_threshold(
         CLOSES_AFTER => DebounceTiming { close_after: parse_delay(rule, key, text)?, ..timing },
         unknown => {
             let known: Vec<&str> = threshold_keys(rule).collect();
-            let hint = suggest_or_list(unknown, &known, "there are");
-            return Err(format!("{} has no {}; {hint}", rule.name, quote_value(unknown)));
+            let hint = suggest_or_list(unknown, &known, "expected one of");
+            return Err(format!("finding {} has no threshold {}; {hint}", rule.name, quote_value(unknown)));
         }
     };
     thresholds.set_timing(rule.name, timing);
@@ -80,14 +80,18 @@ fn parse_threshold(threshold: &Threshold, text: &str) -> Result<f64, String> {
     let Threshold { finding, name, unit, min, max, .. } = threshold;
     let (expected, value) = match unit {
         ThresholdUnit::Time => ("a duration such as 500ms or 7d", parse_duration(text).map(|time| time.as_secs_f64())),
-        ThresholdUnit::Count => ("a whole number", text.parse::<u32>().ok().map(f64::from)),
+        ThresholdUnit::Count => ("a non-negative integer", text.parse::<u32>().ok().map(f64::from)),
         _ => ("a number", text.parse().ok().filter(|value: &f64| value.is_finite())),
     };
-    let value = value.ok_or_else(|| format!("{finding}: {name} {} is not {expected}", quote_value(text)))?;
+    let value = value
+        .ok_or_else(|| format!("invalid value {} for `{finding}.{name}`; expected {expected}", quote_value(text)))?;
     if !(*min..=*max).contains(&value) {
         let min = threshold.format_value(*min);
         let max = threshold.format_value(*max);
-        return Err(format!("{finding}: {name} {} is not between {min} and {max}", quote_value(text)));
+        return Err(format!(
+            "invalid value {} for `{finding}.{name}`; expected a value from {min} to {max}",
+            quote_value(text)
+        ));
     }
     Ok(value)
 }
@@ -96,7 +100,7 @@ fn parse_delay(rule: &DiagnosisRule, key: &str, text: &str) -> Result<Duration, 
     let expected = format!("a duration from 0s to {}", HumanDuration(MAX_DEBOUNCE));
     match parse_duration(text) {
         Some(delay) if delay <= MAX_DEBOUNCE => Ok(delay),
-        _ => Err(format!("{}: {key} {} is not {expected}", rule.name, quote_value(text))),
+        _ => Err(format!("invalid value {} for `{}.{key}`; expected {expected}", quote_value(text), rule.name)),
     }
 }
 

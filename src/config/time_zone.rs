@@ -29,9 +29,10 @@ pub(super) struct ZoneOffsets {
 /// Why a zone cannot be loaded. The message is written to follow the zone's name.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TimeZoneError {
-    #[error("is not one from UTC such as +01:00, and no time zone such as Europe/Berlin")]
+    #[error("expected a UTC offset such as +01:00 or a time zone such as Europe/Berlin")]
     Unknown,
-    #[error("is not one from UTC, and {} has no time zones: install tzdata, or name their folder in {VARIABLE}", .0.display())]
+    #[error("it is not a UTC offset, and {} contains no time zone data. Install tzdata or set {VARIABLE} to its \
+             directory", .0.display())]
     NoTzdata(PathBuf),
 }
 

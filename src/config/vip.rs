@@ -84,7 +84,7 @@ impl fmt::Display for VipConfig {
 pub(super) fn parse_vip(reader: &YamlReader<'_>, cluster: &YamlMap<'_>, default_port: u16) -> Option<VipConfig> {
     let provider = cluster.get("vip-provider").and_then(|node| {
         if cluster.get("vip").is_none() {
-            reader.error(node.position, "vip-provider needs the key \"vip\" in its cluster".to_owned());
+            reader.error(node.position, "`vip-provider` requires `vip` in the same cluster".to_owned());
         }
         parse_keyword(reader, node, "vip-provider", &PROVIDERS)
     });

@@ -14,7 +14,7 @@ impl Config {
             let names = [("cluster", &cluster.name)].into_iter().chain(nodes);
             for (kind, name) in names {
                 if let Some(problem) = name_problem(name) {
-                    messages.push(format!("the {kind} {name:?} needs another name: {problem}"));
+                    messages.push(format!("rename {kind} {name:?} because {problem}"));
                 }
             }
         }
@@ -41,8 +41,8 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
             let owner = *owners.entry(server).or_insert(&cluster.name);
             if owner != name && pairs.insert((owner, name)) {
                 messages.push(format!(
-                    "{owner} and {name} both ask {server}, which can belong to only one of them. Correct the address, \
-                     or the `ports` of one cluster"
+                    "clusters {owner} and {name} both use {server}, which can belong to only one of them. Correct \
+                     the address or `ports` in one cluster"
                 ));
             }
         }
@@ -53,8 +53,8 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
 /// Returns the reason why `name` does not work everywhere, if any.
 fn name_problem(name: &str) -> Option<&'static str> {
     match name {
-        "." | ".." => Some("a browser takes it for a folder, so the dashboard cannot show it"),
-        _ if name.starts_with('-') => Some("a command takes it for an option, because it begins with a dash"),
+        "." | ".." => Some("browsers treat the name as a relative path, so the dashboard cannot show it"),
+        _ if name.starts_with('-') => Some("commands treat a name that starts with a dash as an option"),
         _ => None,
     }
 }

@@ -29,15 +29,15 @@ pub fn resolve_context<'n>(
     root: &'n YamlNode,
     requested: Option<&'n str>,
 ) -> Option<KubeconfigContext<'n>> {
-    reader.entries(root, "a kubeconfig")?;
+    reader.entries(root, "the kubeconfig")?;
     let current = root.get("current-context");
     let (name, position) = match (requested, current) {
         (Some(name), _) => (name, root.position),
         (None, Some(node)) => (reader.text(node, "current-context")?, node.position),
         (None, None) => {
             let text = match available_names(root, "contexts") {
-                names if names.is_empty() => "it holds no context: name the kubeconfig of your cluster".to_owned(),
-                names => format!("no context is the current one; it has {names}: name one of them as context"),
+                names if names.is_empty() => "no contexts found; use your cluster's kubeconfig".to_owned(),
+                names => format!("no current context is set; set `context` to one of {names}"),
             };
             reader.error(root.position, text);
             return None;
@@ -45,7 +45,7 @@ pub fn resolve_context<'n>(
     };
     let fields = find_named(reader, root, ("contexts", "context"), name, position)?;
     let Some(cluster) = fields.get("cluster") else {
-        reader.error(fields.position, format!("the context {} names no cluster", yaml::quote_value(name)));
+        reader.error(fields.position, format!("context {} has no cluster", yaml::quote_value(name)));
         return None;
     };
     let cluster_name = reader.text(cluster, "cluster")?;
@@ -59,8 +59,10 @@ pub fn resolve_context<'n>(
     };
     let context = KubeconfigContext { name, fields, cluster, user };
     if let Some((key, position)) = find_redacted(&context) {
-        reader
-            .error(position, format!("{key} is left out, as `kubectl config view` does it: add --raw to that command"));
+        reader.error(
+            position,
+            format!("`{key}` is redacted; export the kubeconfig again with `kubectl config view --raw`"),
+        );
         return None;
     }
     Some(context)
@@ -123,14 +125,14 @@ fn find_named<'n>(
     let found = list_items(root, list).iter().find(|item| name_of(item) == Some(name));
     let Some(found) = found else {
         let available = match available_names(root, list) {
-            names if names.is_empty() => format!("its {list} are empty"),
-            names => format!("it has {names}"),
+            names if names.is_empty() => format!("`{list}` is empty"),
+            names => format!("expected one of {names}"),
         };
-        reader.error(position, format!("there is no {key} {} in it; {available}", yaml::quote_value(name)));
+        reader.error(position, format!("{key} {} not found; {available}", yaml::quote_value(name)));
         return None;
     };
     let Some(inner) = found.get(key) else {
-        reader.error(found.position, format!("the {key} {} is empty", yaml::quote_value(name)));
+        reader.error(found.position, format!("{key} {} is empty", yaml::quote_value(name)));
         return None;
     };
     reader.entries(inner, key)?;

@@ -25,19 +25,19 @@ pub struct PemBlock {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
     /// The text has no block.
-    #[error("no PEM")]
+    #[error("no PEM data found")]
     NoBlocks,
     /// The data is DER or another binary format.
-    #[error("binary, not PEM")]
+    #[error("expected PEM, found binary data")]
     Binary,
     /// The text is encrypted with SOPS.
     #[error("{}", file::DECRYPT_HINT)]
     Sops,
     /// A block begins and does not end.
-    #[error("the block {0} has no end: the text is cut off")]
+    #[error("the {0} block is truncated (no END line)")]
     Truncated(String),
     /// The content of a block is not base64.
-    #[error("the block {0} is garbled")]
+    #[error("the {0} block is not valid base64")]
     InvalidBase64(String),
 }
 
@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn detects_encryption_by_label_or_header() {
-        let header = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----";
+        let header = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: \
+                      AES-256-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----";
         let label = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----";
         assert!(
             parse_blocks(header.as_bytes()).unwrap()[0].encrypted

@@ -28,15 +28,15 @@ pub use tree::{SourcePosition, YamlEntry, YamlNode, YamlValue, parse};
 /// first invalid byte).
 pub fn read_text(file: &Path, max_bytes: u64) -> Result<String, YamlErrors> {
     let fail = |text: String| YamlErrors(vec![YamlError::for_file(file, text)]);
-    let bytes =
-        defib_system::file::read_limited(file, max_bytes).map_err(|error| fail(format!("cannot be read: {error}")))?;
+    let bytes = defib_system::file::read_limited(file, max_bytes)
+        .map_err(|error| fail(format!("cannot read the file: {error}")))?;
     if bytes.len() as u64 > max_bytes {
-        return Err(fail(format!("is larger than {} KiB", max_bytes / 1024)));
+        return Err(fail(format!("the file is larger than {} KiB", max_bytes / 1024)));
     }
     defib_system::file::decode_text(&bytes).map_err(|valid_prefix| {
         let line = valid_prefix.rsplit('\n').next().unwrap_or_default();
         let position =
             SourcePosition { line: valid_prefix.matches('\n').count() + 1, column: line.chars().count() + 1 };
-        YamlErrors(vec![YamlError::at(file, &valid_prefix, position, "this is not UTF-8 text".to_owned())])
+        YamlErrors(vec![YamlError::at(file, &valid_prefix, position, "invalid UTF-8".to_owned())])
     })
 }

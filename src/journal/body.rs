@@ -30,12 +30,12 @@ pub use command::{CommandBody, CommandKind};
 pub enum RecordBody {
     /// The process started.
     Start(StartBody),
-    /// A configuration reload was applied or refused.
+    /// A configuration reload was applied or rejected.
     Reload(ReloadBody),
     /// Clusters or nodes were renamed, added or removed.
     #[serde(rename = "heirs")]
     Successors(SuccessorsBody),
-    /// What a process that is shutting down waits for, or stops waiting for.
+    /// The process started or stopped waiting for something during shutdown.
     #[serde(rename = "ending")]
     ShuttingDown(TextBody),
     /// The process exited.
@@ -45,22 +45,22 @@ pub enum RecordBody {
     LossAcknowledged(LossAckBody),
     /// Each layer's level by its name: `well`, `unknown`, `risk`, `degraded` or `outage`.
     Layers(BTreeMap<String, String>),
-    /// What `defib status` showed of a cluster from then on.
+    /// The cluster status changed, as shown by `defib status`.
     State(Box<StateBody>),
-    /// A finding was raised or cleared.
+    /// A finding was raised or resolved.
     Finding(FindingBody),
     /// An incident opened, changed or closed.
     Incident(IncidentBody),
     /// A check started or stopped blocking a playbook.
     #[serde(rename = "hold")]
     Blocker(BlockerBody),
-    /// A run was chosen. It starts after a while, unless somebody pauses it.
+    /// A run was announced. It starts after a delay unless an operator pauses it.
     Announced(AnnouncedBody),
-    /// A run was chosen, and its step is being reserved.
+    /// A run was selected and its step is being reserved.
     Decision(DecisionBody),
-    /// A step ended.
+    /// A step finished.
     Outcome(OutcomeBody),
-    /// A run ended.
+    /// A run finished.
     Run(RunBody),
     /// The cluster got worse after a step.
     Harm(HarmBody),
@@ -68,15 +68,15 @@ pub enum RecordBody {
     Command(CommandBody),
     /// The route to the API servers changed.
     Route(RouteBody),
-    /// Somebody changed something in the cluster.
+    /// A change was detected in the cluster.
     Changed(ChangedBody),
     /// A notification for operators.
     Notice(NoticeBody),
     /// A notification was delivered to a receiver.
     Delivered(DeliveredBody),
-    /// A kind that this version does not know, or a body that does not match its kind, as it was written.
+    /// An unknown kind, or a body that does not match its kind, returned as stored.
     #[serde(untagged)]
-    #[schemars(title = "of a later version")]
+    #[schemars(title = "from a newer version")]
     Other {
         /// The kind.
         kind: String,
@@ -85,7 +85,7 @@ pub enum RecordBody {
     },
 }
 
-/// A text.
+/// A text message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalText")]
@@ -109,7 +109,7 @@ pub struct StartBody {
     pub clusters: Vec<String>,
     /// The journal's directory.
     pub journal: Option<String>,
-    /// Where the dashboard is served.
+    /// The dashboard's address.
     pub listen: Option<String>,
     /// The playbooks that may run. `None` if an older version did not record them.
     #[serde(rename = "armed")]
@@ -126,7 +126,7 @@ pub struct StartBody {
     pub unfinished_runs: Vec<String>,
     /// A description of the damaged journal rows.
     pub damaged: Option<String>,
-    /// Why there is no journal. `None`: there is one.
+    /// Why the journal is unavailable. `None` if it is available.
     pub without_journal: Option<String>,
     /// The clusters are simulated by `defib rehearse`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -140,7 +140,7 @@ pub struct StartBody {
     pub seed: Option<u64>,
 }
 
-/// A configuration reload that was applied or refused.
+/// A configuration reload that was applied or rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalReload")]
@@ -148,15 +148,15 @@ pub struct ReloadBody {
     /// Who requested the reload.
     #[serde(rename = "by")]
     pub requested_by: String,
-    /// The configuration's file.
+    /// The configuration file.
     pub file: String,
     /// The changes, or the problems, each on its own line.
     pub changes: Vec<String>,
-    /// The reload was refused, and nothing has changed.
+    /// The reload was rejected, so nothing changed.
     pub refused: bool,
-    /// The mode from then on: `observe`, `ask` or `act`.
+    /// The mode after the reload: `observe`, `ask` or `act`.
     pub mode: String,
-    /// The names of the clusters that are watched from then on.
+    /// The names of the clusters that are monitored after the reload.
     pub watched: Vec<String>,
 }
 
@@ -190,10 +190,10 @@ pub struct FindingRef {
 pub struct StateBody {
     /// `well`, `unknown`, `risk`, `degraded` or `outage`.
     pub state: String,
-    /// What the state meant for users.
+    /// The impact on users.
     #[serde(rename = "sentence")]
     pub summary: String,
-    /// Since when, Unix milliseconds.
+    /// When this state began, Unix milliseconds.
     pub since_ms: Option<i64>,
     /// The worst incident.
     pub incident: Option<String>,
@@ -201,24 +201,24 @@ pub struct StateBody {
     pub root: Option<FindingRef>,
     /// The root cause in one sentence, with its measured values.
     pub cause: Option<String>,
-    /// What changed in the hour before.
+    /// The changes in the preceding hour.
     pub changed: Option<String>,
     /// defib's confidence in the root cause: `certain`, `likely` or `unsure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "sure")]
     pub confidence: Option<String>,
-    /// The workers on one line, if one was lost then or shortly before.
+    /// A one-line summary of the worker nodes, if a worker was lost at that time or shortly before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<String>,
     /// Who was affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affected: Option<String>,
-    /// The findings between the root and the outage.
+    /// The findings between the root cause and the outage.
     pub effects: Vec<FindingRef>,
-    /// What else had to be repaired.
+    /// Other problems that needed repair.
     #[serde(rename = "also")]
     pub other_causes: Vec<String>,
-    /// What an operator could do.
+    /// The suggested steps for an operator.
     #[serde(rename = "next")]
     pub next_steps: Vec<String>,
     /// The flapping findings that were absent.
@@ -230,11 +230,11 @@ pub struct StateBody {
     pub unchecked: Vec<String>,
     /// The node that responded at the VIP.
     pub vip_holder: Option<String>,
-    /// The nodes whose API servers were ready, the best first.
+    /// The nodes whose API servers were ready, best first.
     pub ready: Vec<String>,
-    /// The playbooks that were ready or blocked, a line for each reason.
+    /// The playbooks that were ready or blocked, one line per reason.
     pub playbooks: Vec<String>,
-    /// The pauses by a file or a window. A command's pause has its own row.
+    /// The pauses set by a file or a maintenance window. A pause command has its own row.
     pub pauses: Vec<PauseEntry>,
 }
 
@@ -252,9 +252,9 @@ pub struct PauseEntry {
     pub requested_by: String,
     /// The reason.
     pub reason: String,
-    /// Unix milliseconds.
+    /// When the pause began, Unix milliseconds.
     pub since_ms: i64,
-    /// Unix milliseconds; none: the pause is a file, and lasts until the file is removed.
+    /// When the pause ends, Unix milliseconds. `None` for a pause file, which applies until it is removed.
     pub until_ms: Option<i64>,
 }
 
@@ -263,26 +263,26 @@ pub struct PauseEntry {
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "JournalChange")]
 pub enum ConditionChange {
-    /// It began.
+    /// The condition began.
     Raised,
-    /// It ended.
+    /// The condition ended.
     Cleared,
-    /// A value that this version does not know.
+    /// A value that this version does not recognize.
     #[serde(untagged)]
-    #[schemars(title = "of a later version")]
+    #[schemars(title = "from a newer version")]
     Other(String),
 }
 
-/// A finding was raised or cleared.
+/// A finding was raised or resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalFinding")]
 pub struct FindingBody {
-    /// Its name.
+    /// The finding's name.
     pub finding: String,
     /// The node, or `cluster`.
     pub scope: String,
-    /// Whether it was raised or cleared.
+    /// Whether the finding was raised or resolved.
     pub change: ConditionChange,
     /// The finding opened because it is flapping. No single occurrence lasted long enough to open it.
     #[serde(rename = "passes")]
@@ -303,20 +303,20 @@ pub struct FindingBody {
     pub template_vars: BTreeMap<String, String>,
 }
 
-/// The state of an incident from then on.
+/// The new state of an incident.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalIncident")]
 pub struct IncidentBody {
-    /// Its id, such as `I-7`.
+    /// The incident ID, such as `I-7`.
     pub incident: String,
-    /// The name of its state.
+    /// The incident's state.
     pub state: String,
-    /// The finding at its root; `None` once it is closed.
+    /// The root cause finding. `None` once the incident is closed.
     pub root: Option<String>,
     /// That finding's scope.
     pub root_scope: Option<String>,
-    /// Its open findings.
+    /// The incident's open findings.
     pub findings: Vec<FindingRef>,
     /// A description of the change.
     pub text: String,
@@ -349,12 +349,12 @@ pub struct BlockerBody {
     pub lacks_permission: bool,
 }
 
-/// A run that starts after a while.
+/// A run that starts after a delay.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalAnnounced")]
 pub struct AnnouncedBody {
-    /// Its id, such as `R-3`.
+    /// The run ID, such as `R-3`.
     pub run: String,
     /// The playbook.
     pub playbook: String,
@@ -364,12 +364,12 @@ pub struct AnnouncedBody {
     pub text: String,
 }
 
-/// A run that begins.
+/// A run that is starting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalDecision")]
 pub struct DecisionBody {
-    /// Its id.
+    /// The run ID.
     pub run: String,
     /// The incident that the run addresses.
     pub incident: Option<String>,
@@ -398,16 +398,16 @@ pub struct PassedCheckEntry {
     pub text: String,
 }
 
-/// How a step ended.
+/// The outcome of a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalActed")]
 pub struct OutcomeBody {
-    /// The run's id.
+    /// The run ID.
     pub run: String,
-    /// The step's id.
+    /// The step ID.
     pub step: String,
-    /// The action, and its node.
+    /// The action and its node.
     pub action: String,
     /// The name of the outcome.
     pub outcome: String,
@@ -415,12 +415,12 @@ pub struct OutcomeBody {
     pub text: String,
 }
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalRun")]
 pub struct RunBody {
-    /// Its id.
+    /// The run ID.
     pub run: String,
     /// The name of the result.
     pub state: String,
@@ -436,7 +436,7 @@ pub struct RunBody {
 #[serde(default)]
 #[schemars(rename = "JournalLeft")]
 pub struct UnresolvedEntry {
-    /// Its playbook.
+    /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
@@ -451,16 +451,16 @@ pub struct UnresolvedEntry {
 pub struct HarmBody {
     /// The step's run.
     pub run: String,
-    /// Its playbook.
+    /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
     /// `voters` or `service`.
     pub lost: String,
-    /// The number of working voters before.
+    /// The number of healthy voting members before.
     #[serde(rename = "before")]
     pub voters_before: Option<usize>,
-    /// The number of working voters after.
+    /// The number of healthy voting members after.
     #[serde(rename = "left")]
     pub voters_after: Option<usize>,
     /// A description of what was lost, with measured values.
@@ -470,16 +470,16 @@ pub struct HarmBody {
     pub ack_command: String,
 }
 
-/// The route to the API servers from then on.
+/// The new route to the API servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalRoute")]
 pub struct RouteBody {
-    /// The VIP is down: clients connect directly to an API server.
+    /// The VIP is down, so clients connect directly to an API server.
     pub direct: bool,
-    /// Since when the route is direct, Unix milliseconds.
+    /// When the route became direct, Unix milliseconds.
     pub direct_since_ms: Option<i64>,
-    /// The nodes whose API servers are ready, the best first.
+    /// The nodes whose API servers are ready, best first.
     pub ready: Vec<String>,
     /// A description of the change.
     pub text: String,

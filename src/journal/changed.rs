@@ -13,11 +13,11 @@ pub struct ChangedBody {
     /// `workloads`, `member`, `configuration`, `version` or `task`.
     #[serde(rename = "sort")]
     pub kind: String,
-    /// The node that it concerns. `None`: it may concern all.
+    /// The affected node. `None` if any node may be affected.
     pub node: Option<String>,
-    /// It happened at this time or later, Unix milliseconds.
+    /// The earliest possible time of the change, Unix milliseconds.
     pub earliest_ms: i64,
-    /// It had happened by this time, Unix milliseconds.
+    /// The latest possible time of the change, Unix milliseconds.
     pub latest_ms: i64,
     /// A description of the change.
     pub text: String,

@@ -25,34 +25,36 @@ pub enum JournalError {
         pid: Option<u32>,
     },
     /// There is no journal in this directory.
-    #[error("no journal at {}", .0.display())]
+    #[error("no journal found at {}", .0.display())]
     Missing(PathBuf),
     /// The journal has lost entries. Only an operator can decide whether to continue.
     #[error(
-        "journal {} {loss}: limits, pauses and harms may be forgotten. Put the right journal back, or go on without it: \
-         defib ack --journal",
+        "journal {} {loss}, so rate limits, pauses and safety stops may be lost. Restore the correct journal, or \
+         continue without it: defib ack --journal",
         dir.display()
     )]
     Lost { dir: PathBuf, loss: JournalLoss },
     /// The high-water mark cannot be written.
-    #[error("cannot write {}, which tells a lost journal from a new one; let defib's user write to its folder", mark.display())]
+    #[error("cannot write {}, which defib uses to detect a lost journal; make its directory writable for the defib \
+             user", mark.display())]
     MarkUnwritable {
         mark: PathBuf,
         #[source]
         source: Arc<io::Error>,
     },
     /// A file of the journal is no longer the one that is open.
-    #[error("{} was removed, moved, emptied or replaced while it was in use", .0.display())]
+    #[error("{} was removed, moved, truncated or replaced while in use", .0.display())]
     Replaced(PathBuf),
     /// Another user may write to a file of the journal.
-    #[error("{} belongs to user {owner}, who is not the owner of its folder: remove it, or give it away with chown", path.display())]
+    #[error("{} is owned by UID {owner}, which does not own the directory; remove the file or change its owner with \
+             chown", path.display())]
     WrongOwner {
         path: PathBuf,
         /// Its owner's id.
         owner: u32,
     },
     /// The mode of the directory or of a file cannot be set.
-    #[error("cannot keep others from writing to {}; give it to defib's user, with mode {mode:o}", path.display())]
+    #[error("cannot restrict write access to {}; make the defib user its owner and set mode {mode:o}", path.display())]
     SetMode {
         path: PathBuf,
         /// The mode that it needs.
@@ -61,17 +63,26 @@ pub enum JournalError {
         source: Arc<io::Error>,
     },
     /// A crash left changes beside the file, which can only be read if the directory is writable.
-    #[error("journal {} has unsettled changes in a folder that cannot be written: read a copy of the folder", .0.display())]
+    #[error(
+        "journal {} needs WAL recovery, but its directory is read-only; copy the directory and read the copy",
+        .0.display()
+    )]
     UnrecoveredWal(PathBuf),
     /// The file is damaged. It is left untouched so that an operator can inspect it.
-    #[error("journal {} is damaged: {detail}; it was left untouched, move it away to begin another", file.display())]
+    #[error(
+        "journal {} is corrupt ({detail}). The file was not modified; move it aside to start a new journal",
+        file.display()
+    )]
     Corrupt {
         file: PathBuf,
         /// The first problem that SQLite found.
         detail: String,
     },
     /// The file was written by a newer version.
-    #[error("journal {} has format {found}, this program knows up to {known}: use the newer program", file.display())]
+    #[error(
+        "journal {} has format version {found}, but this binary supports up to version {known}; use a newer defib",
+        file.display()
+    )]
     NewerFormat {
         file: PathBuf,
         /// Its format.
@@ -88,13 +99,13 @@ pub enum JournalError {
         source: Arc<rusqlite::Error>,
     },
     /// The queue has no room for another batch: the disk is too slow.
-    #[error("journal's queue of {0} batches is full")]
+    #[error("the journal write queue is full ({0} batches)")]
     QueueFull(usize),
     /// The writer has exited.
-    #[error("journal's writer has ended")]
+    #[error("the journal writer has exited")]
     Closed,
     /// A record's body is larger than the limit for a row.
-    #[error("record {kind} has {bytes} bytes, more than {limit}")]
+    #[error("the {kind} record is too large ({bytes} bytes, maximum {limit})")]
     TooLarge {
         kind: String,
         /// Its size as JSON.
@@ -102,7 +113,7 @@ pub enum JournalError {
         limit: usize,
     },
     /// An outcome came for a step that has no open intent.
-    #[error("step {0} has no open intent")]
+    #[error("step {0} is not recorded as in progress")]
     NoIntent(String),
 }
 
@@ -110,19 +121,19 @@ pub enum JournalError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JournalLoss {
     /// There is no journal.
-    #[error("is gone, with {marked} entries that bind")]
+    #[error("is missing along with {marked} safety record{}", if *.marked == 1 { "" } else { "s" })]
     Gone {
         /// The number of binding entries that it had.
         marked: i64,
     },
     /// There is no journal, but an older version kept one in this directory.
-    #[error("is missing, and an older defib kept it in {}", .0.display())]
+    #[error("is missing (an older defib version stored it in {})", .0.display())]
     InLegacyDir(PathBuf),
     /// It is not the journal that belongs here.
-    #[error("is another one than was kept here")]
+    #[error("was replaced by a different journal")]
     Different,
     /// It is an old copy.
-    #[error("is an old copy: it has {writes} of {marked} entries that bind")]
+    #[error("is an outdated copy (only {writes} of {marked} safety records)")]
     Outdated {
         /// The number of binding entries in the copy.
         writes: i64,
@@ -130,7 +141,7 @@ pub enum JournalLoss {
         marked: i64,
     },
     /// The mark itself cannot be read.
-    #[error("has a mark that is damaged ({})", .0.display())]
+    #[error("has a corrupt marker file ({})", .0.display())]
     MarkDamaged(PathBuf),
 }
 

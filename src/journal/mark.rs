@@ -96,8 +96,8 @@ impl HighWaterMark {
         let old = old.display();
         let new = dir.display();
         Some(format!(
-            "there are two journals. defib uses {new}, so the pauses, limits and stops in {old} do not bind. If \
-                 that one is newer, stop defib and move it here. Otherwise delete it"
+            "found two journals. defib uses {new}, so the pauses, rate limits and safety stops in {old} do not \
+             apply. If the unused journal is newer, stop defib and move it to {new}. Otherwise delete it"
         ))
     }
 

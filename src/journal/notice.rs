@@ -14,29 +14,29 @@ use super::body::FindingRef;
 pub struct NoticeBody {
     /// A unique key that is the same on every retry, so a receiver can ignore duplicates.
     pub key: String,
-    /// Why it is sent.
+    /// Why the notification is sent.
     pub event: NoticeEvent,
     /// The cluster.
     pub cluster: String,
     /// The cluster's name when the outage began, if it was renamed since. It identifies the alert at a receiver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renamed_from: Option<String>,
-    /// The id of the outage, which all its messages share: the incident with which it began.
+    /// The outage ID, shared by all its notifications. It is the ID of the outage's first incident.
     pub thread: String,
     /// When the outage began, Unix milliseconds.
     pub since_ms: i64,
     /// When the API first failed since the cluster was last reported healthy, Unix milliseconds; `None` if it has not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage_since_ms: Option<i64>,
-    /// When this was written, Unix milliseconds.
+    /// When the notification was created, Unix milliseconds.
     pub at_ms: i64,
     /// The cluster's state: `well`, `unknown`, `risk`, `degraded` or `outage`.
     pub state: String,
     /// The cause; `None` if it is not known.
     pub root: Option<FindingRef>,
-    /// The run that waits for an approval, if there is one.
+    /// The run that is waiting for approval, if any.
     pub proposal: Option<String>,
-    /// The title: one short line.
+    /// A short one-line title.
     pub title: String,
     /// The first lines of `defib status`.
     pub text: String,
@@ -65,37 +65,37 @@ pub struct NoticeAck {
     /// The name that the operator gave. Not verified.
     #[serde(rename = "by")]
     pub name: String,
-    /// When, Unix milliseconds.
+    /// When the outage was acknowledged, Unix milliseconds.
     pub at_ms: i64,
 }
 
-/// Why a message is sent. If there are several reasons, this is the greatest; the text has them all.
+/// Why a notification is sent. If there are several reasons, this is the most important; the text lists them all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "JournalEvent")]
 pub enum NoticeEvent {
-    /// An operator tests whether notifications arrive.
+    /// An operator sent a test notification.
     Test,
-    /// The outage is not over. A reason of a later version is read as this one.
+    /// The outage is ongoing. Unknown reasons from a newer version are read as this value.
     #[default]
     Reminder,
-    /// The cause is now known, or is another one.
+    /// The root cause was identified or has changed.
     Cause,
-    /// defib did something.
+    /// defib ran an action.
     Acted,
     /// An operator acknowledged the outage.
     #[serde(rename = "seen")]
     Acknowledged,
-    /// Service works, but a node has been down or unhealthy for a long time.
+    /// The Kubernetes API is up, but a node has been down or unhealthy for a long time.
     Degraded,
-    /// For a long time, defib has not known whether users can use the cluster.
+    /// The status of the Kubernetes API has been unknown for a long time.
     #[serde(rename = "blind")]
     Unverifiable,
-    /// An action of defib has not helped.
+    /// An action by defib did not fix the problem.
     Failed,
-    /// A run waits for an approval.
+    /// A run is waiting for approval.
     Proposed,
-    /// Users cannot use the cluster.
+    /// The Kubernetes API is down.
     Outage,
     /// defib takes no further action until an operator intervenes.
     #[serde(rename = "needs-person")]
@@ -112,7 +112,7 @@ pub struct DeliveredBody {
     /// The receiver's name.
     #[serde(rename = "to")]
     pub receiver: String,
-    /// The message's key; empty: all messages so far.
+    /// The notification's key. Empty means all notifications so far.
     pub key: String,
 }
 

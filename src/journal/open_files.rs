@@ -28,7 +28,7 @@ impl OpenFiles {
     pub(super) fn capture(paths: impl IntoIterator<Item = PathBuf>) -> Result<OpenFiles, JournalError> {
         let mut identities = Vec::new();
         for path in paths {
-            let (inode, bytes) = stat(&path).map_err(JournalError::io("look at", &path))?;
+            let (inode, bytes) = stat(&path).map_err(JournalError::io("stat", &path))?;
             identities.push(FileIdentity { path, inode, bytes });
         }
         Ok(OpenFiles(identities))

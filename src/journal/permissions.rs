@@ -22,10 +22,10 @@ use super::error::JournalError;
 /// [`JournalError::WrongOwner`] if a file belongs to another user, [`JournalError::SetMode`] if a mode cannot be set.
 pub(super) fn secure_dir(dir: &Path, files: &[&str]) -> Result<(), JournalError> {
     let existed = dir.exists();
-    private_files::create_dir_all(dir).map_err(JournalError::io("create folder", dir))?;
+    private_files::create_dir_all(dir).map_err(JournalError::io("create directory", dir))?;
     if !existed {
         let adopted = File::open(dir).and_then(|created| private_files::chown_to_dir_owner(&created, dir));
-        adopted.map_err(JournalError::io("give away folder", dir))?;
+        adopted.map_err(JournalError::io("change the owner of directory", dir))?;
     }
     let owner = restrict_mode(dir, 0o700)?;
     let trusted = [owner, ROOT_UID, rustix::process::geteuid().as_raw()];
@@ -39,7 +39,7 @@ pub(super) fn secure_dir(dir: &Path, files: &[&str]) -> Result<(), JournalError>
                 restrict_mode(&file, 0o600)?;
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(JournalError::io("look at", &file)(error)),
+            Err(error) => return Err(JournalError::io("stat", &file)(error)),
         }
     }
     Ok(())
@@ -62,7 +62,7 @@ fn restrict_mode(path: &Path, mode: u32) -> Result<u32, JournalError> {
         Ok(metadata) => metadata,
         // A broken link: opening it reports the error.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ROOT_UID),
-        Err(error) => return Err(JournalError::io("look at", path)(error)),
+        Err(error) => return Err(JournalError::io("stat", path)(error)),
     };
     if metadata.mode() & 0o777 != mode {
         let shared_by_root = metadata.is_dir() && metadata.uid() == ROOT_UID && metadata.mode() & 0o002 == 0;
@@ -70,7 +70,7 @@ fn restrict_mode(path: &Path, mode: u32) -> Result<u32, JournalError> {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied && shared_by_root => {}
             Err(source) => return Err(JournalError::SetMode { path: path.to_owned(), mode, source: source.into() }),
             Ok(()) if metadata.mode() & 0o022 != 0 => {
-                tracing::warn!(path = %path.display(), "others could write here until now");
+                tracing::warn!(path = %path.display(), "this path was writable by other users; permissions corrected");
             }
             Ok(()) => {}
         }

@@ -70,7 +70,7 @@ impl UnreadableRows {
         }
         let newest: Vec<String> = self.newest.iter().map(ToString::to_string).collect();
         let more = if self.count > newest.len() as u64 { ", …" } else { "" };
-        Some(format!("{} of `{table}` ({id_column} {}{more})", self.count, newest.join(", ")))
+        Some(format!("{} in table `{table}` ({id_column} {}{more})", self.count, newest.join(", ")))
     }
 }
 

@@ -63,10 +63,11 @@ pub enum RecordingError {
     #[error("cannot read {}", .0.display())]
     Unreadable(PathBuf, #[source] std::io::Error),
     /// The file is not a recording.
-    #[error("{} is no recording of defib: {reason}", file.display())]
+    #[error("{} is not a defib recording ({reason})", file.display())]
     NotARecording { file: PathBuf, reason: String },
     /// A newer version wrote the file.
-    #[error("{} has format {format}; this defib reads {FORMAT_VERSION}: take the one that wrote it", file.display())]
+    #[error("{} has format version {format}, but this binary supports up to version {FORMAT_VERSION}; use the defib \
+             version that wrote it", file.display())]
     NewerFormat { file: PathBuf, format: u64 },
     /// A line is damaged.
     #[error("{}:{line}: {reason}", file.display())]
@@ -77,7 +78,7 @@ pub enum RecordingError {
         reason: String,
     },
     /// It is longer than any recording that defib writes.
-    #[error("{} is longer than {} MiB, the longest that is written", .0.display(), MAX_FILE_BYTES / 1024 / 1024)]
+    #[error("{} is larger than {} MiB, the maximum size of a recording", .0.display(), MAX_FILE_BYTES / 1024 / 1024)]
     TooLong(PathBuf),
 }
 
@@ -282,12 +283,12 @@ impl RecordingLine {
     /// Reads a line after the first, without its line feed.
     fn parse(line: &[u8]) -> Result<RecordingLine, String> {
         let value = parse_checked(line)?;
-        let Value::Object(map) = &value else { return Err("not an object".to_owned()) };
+        let Value::Object(map) = &value else { return Err("expected an object".to_owned()) };
         let line = match map.iter().next().map(|(name, body)| (name.as_str(), body)) {
             Some(("turn", body)) => RecordedTurn::decode(body).map(RecordingLine::Turn),
             Some(("wrote", body)) => RecordedBatch::decode(body).map(RecordingLine::Batch),
             Some(("end", body)) => String::decode(body).map(RecordingLine::End),
-            _ => Err(DecodeError::new("neither a turn, nor what was written, nor the end")),
+            _ => Err(DecodeError::new("expected `turn`, `wrote` or `end`")),
         };
         line.map_err(|error| error.to_string())
     }
@@ -322,12 +323,12 @@ fn tagged(name: &str, value: Value) -> Value {
 
 /// Verifies a line's checksum and parses the JSON after it.
 fn parse_checked(line: &[u8]) -> Result<Value, String> {
-    let text = std::str::from_utf8(line).map_err(|error| format!("not UTF-8 at byte {}", error.valid_up_to()))?;
-    let (stored_sum, text) = text.split_once(' ').ok_or("no checksum")?;
+    let text = std::str::from_utf8(line).map_err(|error| format!("invalid UTF-8 at byte {}", error.valid_up_to()))?;
+    let (stored_sum, text) = text.split_once(' ').ok_or("missing checksum")?;
     if stored_sum != checksum(text.as_bytes()) {
-        return Err("its checksum does not fit: the line is damaged".to_owned());
+        return Err("checksum mismatch; the line is corrupt".to_owned());
     }
-    serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"))
+    serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))
 }
 
 /// The first 64 bits of SHA-256, in hex. It protects against damage, not against an attacker.

@@ -133,7 +133,7 @@ fn write_backup(connection: &Connection, destination: &Path) -> Result<(), Journ
     let copy_and_rename = || -> Result<(), JournalError> {
         connection
             .execute("VACUUM INTO CAST(? AS TEXT)", [partial.as_os_str().as_encoded_bytes()])
-            .map_err(JournalError::sqlite("copy the older", destination))?;
+            .map_err(JournalError::sqlite("back up", destination))?;
         backup_file.sync_all().map_err(JournalError::io("write", destination))?;
         fs::rename(&partial, destination).map_err(JournalError::io("write", destination))?;
         private_files::sync_parent_dir(destination).map_err(JournalError::io("write", destination))
@@ -143,6 +143,9 @@ fn write_backup(connection: &Connection, destination: &Path) -> Result<(), Journ
         let _ = fs::remove_file(&partial);
         return Err(error);
     }
-    tracing::warn!("the journal gets a newer format; {} is a copy for the older program", destination.display());
+    tracing::warn!(
+        "upgrading the journal format; saved a backup for the previous defib version to {}",
+        destination.display()
+    );
     Ok(())
 }

@@ -133,8 +133,8 @@ impl Journal {
         }
         let position = JournalPosition::load(&connection).map_err(&read_error)?;
         check_loss(Some(&position))?;
-        let interrupted =
-            close_interrupted_intents(&mut connection, now).map_err(JournalError::sqlite("settle", &file))?;
+        let interrupted = close_interrupted_intents(&mut connection, now)
+            .map_err(JournalError::sqlite("close interrupted steps in", &file))?;
         let loaded = LoadedJournal::load(&connection, interrupted).map_err(&read_error)?;
         prune::prune(&mut connection, &limits).map_err(JournalError::sqlite("prune", &file))?;
         writer::checkpoint_wal(&connection).map_err(JournalError::sqlite("write to", &file))?;
@@ -148,7 +148,7 @@ impl Journal {
         let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run())
-            .map_err(JournalError::io("start the writer of", &file))?;
+            .map_err(JournalError::io("start the writer thread for", &file))?;
         let journal = Journal { file, jobs: Some(sender), writer: Some(writer), _lock: lock };
         Ok(OpenedJournal { journal, loaded, opened_at: now })
     }
@@ -182,7 +182,7 @@ impl Drop for Journal {
         if let Some(writer) = self.writer.take()
             && writer.join().is_err()
         {
-            tracing::error!(file = %self.file.display(), "the journal's writer panicked");
+            tracing::error!(file = %self.file.display(), "the journal writer panicked");
         }
     }
 }

@@ -55,12 +55,12 @@ pub struct KnownMachine {
 #[serde(default)]
 #[schemars(rename = "JournalHeirs")]
 pub struct SuccessorsBody {
-    /// The highest number of a run in any cluster. Later runs of these clusters have higher numbers.
+    /// The highest run number in any cluster. Later runs of these clusters have higher numbers.
     pub last_run: u64,
-    /// The clusters that are watched from then on, and were not before.
+    /// The clusters that are newly monitored.
     #[serde(rename = "joined")]
     pub added: Vec<String>,
-    /// The clusters that are no longer watched.
+    /// The clusters that are no longer monitored.
     #[serde(rename = "left")]
     pub removed: Vec<String>,
     /// Which cluster succeeds which.

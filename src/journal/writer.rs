@@ -157,7 +157,7 @@ impl JournalWriter {
         self.in_use.check()?;
         let Some(position) = committed else { return Ok(()) };
         if let Err(error) = checkpoint_wal(&self.connection) {
-            tracing::warn!(file = %self.file.display(), %error, "cannot take an intent out of the write-ahead log");
+            tracing::warn!(file = %self.file.display(), %error, "cannot checkpoint the journal's write-ahead log");
         }
         self.in_use.allow_shrink();
         if let Some(marker) = &self.marker {
@@ -170,7 +170,8 @@ impl JournalWriter {
     /// those files.
     fn disable_checkpoint_on_close(&self) {
         if let Err(error) = self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true) {
-            tracing::warn!(file = %self.file.display(), %error, "cannot let go of the journal's files");
+            tracing::warn!(file = %self.file.display(), %error, "cannot disable the checkpoint on close for the \
+                journal");
         }
     }
 }

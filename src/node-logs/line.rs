@@ -147,7 +147,7 @@ impl fmt::Display for LogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", wall_clock::format_date_time(self.received_ms))?;
         if self.dropped > 0 {
-            write!(f, "[defib dropped {} before this line] ", self.dropped)?;
+            write!(f, "[earlier lines dropped by defib: {}] ", self.dropped)?;
         }
         if self.from_vip {
             write!(f, "[from the VIP] ")?;

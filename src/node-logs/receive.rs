@@ -138,7 +138,7 @@ impl LogReceiver {
         let (tcp, udp) = loop {
             match tokio::try_join!(TcpListener::bind(self.listen), UdpSocket::bind(self.listen)) {
                 Ok(sockets) => break sockets,
-                Err(error) => self.report_health(Some(format!("defib cannot listen there: {error}"))),
+                Err(error) => self.report_health(Some(format!("cannot listen on the configured address ({error})"))),
             }
             sleep(RETRY_DELAY).await;
         };
@@ -160,8 +160,8 @@ impl LogReceiver {
     fn report_health(&self, error: Option<String>) {
         if self.health.report(error.clone()) {
             match error {
-                Some(error) => tracing::error!(listen = %self.listen, "logs are not received: {error}"),
-                None => tracing::warn!(listen = %self.listen, "logs are received again"),
+                Some(error) => tracing::error!(listen = %self.listen, "the log receiver is not working: {error}"),
+                None => tracing::warn!(listen = %self.listen, "the log receiver has recovered"),
             }
         }
     }
@@ -205,7 +205,7 @@ impl LogReceiver {
 
     fn report_write_error(&self, state: &mut ReceiverState, error: &io::Error) {
         state.lock_file = None;
-        self.report_health(Some(format!("defib cannot write in {}: {error}", self.log_dir.as_ref().display())));
+        self.report_health(Some(format!("cannot write to {} ({error})", self.log_dir.as_ref().display())));
     }
 
     /// Accepts connections. Above a sender's limit, that sender's oldest connection is closed. Above the global limit,
@@ -246,7 +246,8 @@ impl LogReceiver {
                     warned_at = Some(now);
                     tracing::warn!(
                         limit = self.connections_max, %closed,
-                        "the log receiver has too many connections and closes some; let the workers send over udp://"
+                        "the log receiver is closing connections because it reached its limit; configure worker \
+                         nodes to send logs over udp://"
                     );
                 }
             }
@@ -321,7 +322,8 @@ impl LogReceiver {
         let lost = dropped + lines.iter().map(|line| line.dropped).sum::<u64>();
         if lost > 0 && !sender.warned {
             sender.warned = true;
-            tracing::warn!(%from, "log lines are dropped: they are too many, too long, or not Talos's json_lines");
+            tracing::warn!(%from, "dropping log lines that exceed the rate or size limit, or are not in Talos \
+                json_lines format");
         }
         let (Some(first), Some(store)) = (lines.first_mut(), &mut state.store) else {
             sender.dropped += lost + lines.len() as u64;

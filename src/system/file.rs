@@ -21,7 +21,7 @@ const PIPE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// No URL or token is longer.
 const MAX_LINE_BYTES: u64 = 8 * 1024;
 /// The advice for text that [`is_sops_encrypted`].
-pub const DECRYPT_HINT: &str = "it is encrypted with SOPS: decrypt the file first";
+pub const DECRYPT_HINT: &str = "the file is encrypted with SOPS, so decrypt it first";
 
 /// Reads at most `max_bytes` + 1 bytes, so that the caller can detect a longer file.
 ///
@@ -42,7 +42,7 @@ pub fn read_limited(path: &Path, max_bytes: u64) -> Result<Vec<u8>> {
             Err(error) => return Err(error),
         }
         if Instant::now() >= deadline {
-            return Err(Error::new(ErrorKind::TimedOut, "it is a pipe, and nobody has written all of it for 2 s"));
+            return Err(Error::new(ErrorKind::TimedOut, "timed out after 2s waiting for the pipe's writer to finish"));
         }
         std::thread::sleep(PIPE_POLL_INTERVAL);
     }
@@ -101,16 +101,16 @@ pub(crate) fn read_head(path: &Path) -> Result<String> {
     match decode_text(&bytes) {
         Ok(text) | Err(text) if text.contains('\n') => Ok(text),
         _ if bytes.len() as u64 > MAX_LINE_BYTES => {
-            Err(Error::other(format!("its first line is longer than {} KiB", MAX_LINE_BYTES / 1024)))
+            Err(Error::other(format!("the first line is longer than {} KiB", MAX_LINE_BYTES / 1024)))
         }
-        text => text.map_err(|_| Error::other("it is no text")),
+        text => text.map_err(|_| Error::other("not a text file")),
     }
 }
 
 pub(crate) fn first_line(text: &str) -> Result<&str> {
     let line = text.lines().next().unwrap_or_default().trim();
     if line.is_empty() {
-        return Err(Error::other("its first line is empty"));
+        return Err(Error::other("the first line is empty"));
     }
     Ok(line)
 }

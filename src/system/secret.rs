@@ -28,22 +28,22 @@ pub enum SecretError {
     #[error("{}", file::DECRYPT_HINT)]
     Encrypted,
     /// The file contains a table, as `pveum` prints it.
-    #[error("it holds a table: write only the value into the file")]
+    #[error("the file contains a table; it must contain only the value")]
     Table,
     /// The file begins with a comment.
-    #[error("its first line is a comment: write the value into the first line")]
+    #[error("the first line is a comment; put the value on the first line")]
     Comment,
     /// The value is in quotes.
-    #[error("its first line is in quotes: remove them")]
+    #[error("the value is quoted; remove the quotes")]
     Quoted,
     /// The line is an HTTP header, or the value of one.
-    #[error("its first line begins with `{0}`: write only the token, defib adds the rest")]
+    #[error("the first line starts with `{0}`; keep only the token (defib adds the prefix)")]
     Header(&'static str),
     /// The line is from an environment file.
-    #[error("its first line has the form NAME=VALUE: write only the value")]
+    #[error("the first line has the form NAME=VALUE; keep only the value")]
     Assignment,
     /// The line has an invisible character, or one that a header cannot carry.
-    #[error("character {column} of its first line is U+{:04X}, which does not belong there: remove it", u32::from(*.character))]
+    #[error("invalid character U+{:04X} in column {column} of the first line; remove it", u32::from(*.character))]
     Character {
         /// The 1-based position in the value.
         column: usize,

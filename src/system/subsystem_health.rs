@@ -57,7 +57,7 @@ impl SubsystemFailure {
 
 impl fmt::Display for SubsystemFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` of {} does not work: {}", self.kind.config_key(), self.name, self.reason)
+        write!(f, "`{}` ({}) is not working: {}", self.kind.config_key(), self.name, self.reason)
     }
 }
 

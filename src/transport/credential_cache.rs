@@ -184,7 +184,7 @@ impl CredentialCache {
         let hang_problem = if finished.is_none() { Some(hung_read_message(started_at)) } else { None };
         let last = finished.or_else(|| self.state.borrow().last_read.clone());
         let describe_problem = |last: &CredentialRead| match (&last.reload_error, &last.auth) {
-            (Some(error), _) => Some(format!("{}; the one that was read before still serves", error_message(error))),
+            (Some(error), _) => Some(format!("{}; still using the previously loaded credential", error_message(error))),
             (None, Err(error)) => Some(error_message(error)),
             (None, Ok(_)) => None,
         };
@@ -217,7 +217,7 @@ impl CredentialCache {
         if let Err(error) = spawned {
             self.state.send_modify(|state| state.reading_since = None);
             return Err(ProbeError::Unknown(UnknownCause::LocalError(format!(
-                "cannot start a thread that reads our credential: {error}"
+                "cannot start a thread to read the credential: {error}"
             ))));
         }
         Ok(now)
@@ -245,7 +245,7 @@ impl CredentialCacheState {
             }
             (Err(error), Some((previous, metadata))) if is_unexpired(&metadata) => {
                 if self.last_read.as_ref().is_none_or(|last| last.reload_error.is_none()) {
-                    tracing::warn!("{}; the one that was read before still serves", error_message(&error));
+                    tracing::warn!("{}; still using the previously loaded credential", error_message(&error));
                 }
                 CredentialRead { finished_at, auth: Ok(previous), reload_error: Some(error), metadata }
             }
@@ -263,7 +263,7 @@ impl CredentialRead {
 }
 
 fn hung_read_message(started_at: Instant) -> String {
-    format!("our credential is not read: its disk does not answer since {} ms", started_at.elapsed().as_millis())
+    format!("cannot read the credential because the disk has not responded for {} ms", started_at.elapsed().as_millis())
 }
 
 fn error_message(error: &ProbeError) -> String {

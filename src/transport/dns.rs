@@ -31,7 +31,7 @@ pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Erro
         return Ok(vec![SocketAddr::new(address, port)]);
     }
     let found: Vec<_> = tokio::net::lookup_host((host, port)).await?.take(ADDRESSES_MAX).collect();
-    if found.is_empty() { Err(Error::new(ErrorKind::NotFound, "the name has no address")) } else { Ok(found) }
+    if found.is_empty() { Err(Error::new(ErrorKind::NotFound, "no addresses found")) } else { Ok(found) }
 }
 
 /// Connects to the first address that accepts a connection. An address that does not answer delays the next one only
@@ -80,7 +80,7 @@ impl DnsCache {
     /// different resolver.
     pub async fn resolve(&self, name: &str, deadline: AwakeInstant) -> LookupResult {
         let resolve_error = |reason: &dyn Display| {
-            ProbeError::Unknown(UnknownCause::LocalError(format!("{name} cannot be resolved: {reason}")))
+            ProbeError::Unknown(UnknownCause::LocalError(format!("cannot resolve {name} ({reason})")))
         };
         let DnsCacheState { running, newest } = &mut *self.0.lock().await;
         if let Some((result, valid_until)) = newest.as_ref()
@@ -93,7 +93,7 @@ impl DnsCache {
         let Ok(joined) = timeout_at(deadline, lookup).await else {
             return match newest.as_ref() {
                 Some((stale, _)) => stale.clone(),
-                None => Err(resolve_error(&"the resolver does not answer")),
+                None => Err(resolve_error(&"DNS lookup timed out")),
             };
         };
         let result = match joined {

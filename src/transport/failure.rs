@@ -62,7 +62,7 @@ pub async fn dial(address: SocketAddr, deadline: AwakeInstant) -> Result<TcpStre
         Ok(Ok(stream)) => {
             // Without this option a request may wait for an acknowledgement. If it cannot be set, that only costs time.
             if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%address, %error, "cannot send small writes at once");
+                tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
             }
             Ok(stream)
         }

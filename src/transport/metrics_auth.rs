@@ -36,7 +36,7 @@ pub enum MetricsAuthError {
     #[error(transparent)]
     Tls(#[from] TlsCredentialError),
     /// The token file is unreadable. Omits the path, because someone may have put the token itself there.
-    #[error("the file that `token-file` names cannot be read")]
+    #[error("cannot read `token-file`")]
     Token(#[source] SecretError),
 }
 
@@ -84,7 +84,7 @@ pub async fn monitor_metrics_auth(listen: MetricsListenerConfig) {
         let message = error.map(|error| format_error_chain(&error));
         let has_changed = health.report(message.clone());
         if has_changed && let Some(message) = message {
-            tracing::warn!("metrics-listen does not work: {message}");
+            tracing::warn!("`metrics-listen` is not working: {message}");
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

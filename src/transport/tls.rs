@@ -47,16 +47,19 @@ pub enum TlsCredentialError {
     #[error("{} is larger than {} KiB", .0.display(), PEM_BYTES_MAX / 1024)]
     TooLarge(PathBuf),
     /// The file has no PEM block.
-    #[error("{} is not PEM", .0.display())]
+    #[error("{} is not a PEM file", .0.display())]
     NotPem(PathBuf),
     /// The file is in binary form (DER) instead of PEM.
-    #[error("{} is binary, not PEM: openssl x509, pkey (both with -inform der) or pkcs12 -nodes makes PEM of it", .0.display())]
+    #[error(
+        "{} is binary, not PEM; convert it with openssl (x509 -inform der, pkey -inform der, or pkcs12 -nodes)",
+        .0.display()
+    )]
     Binary(PathBuf),
     /// A PEM block is truncated or corrupt, or the text is encrypted with SOPS.
-    #[error("{} holds broken PEM", .file.display())]
+    #[error("{} contains invalid PEM data", .file.display())]
     MalformedPem { file: PathBuf, source: PemError },
     /// The PEM lacks the certificate or the key.
-    #[error("{} holds no {expected}, only {found}", .file.display())]
+    #[error("{} contains no {expected} (found only {found})", .file.display())]
     MissingBlock {
         file: PathBuf,
         /// `certificate` or `private key`.
@@ -65,7 +68,7 @@ pub enum TlsCredentialError {
         found: String,
     },
     /// A block is labelled as a certificate but cannot be parsed as one.
-    #[error("{} holds a certificate that cannot be understood", .0.display())]
+    #[error("cannot parse the certificate in {}", .0.display())]
     BadCertificate(PathBuf),
     /// The client certificate has expired.
     #[error("the certificate in {} expired at {}", .file.display(), humantime::format_rfc3339_seconds(*.not_after))]
@@ -75,17 +78,22 @@ pub enum TlsCredentialError {
         not_after: SystemTime,
     },
     /// The client certificate is not valid yet: its validity starts later, or the local clock is behind.
-    #[error("the certificate in {} is valid from {} only; is this machine's clock right?", .file.display(), humantime::format_rfc3339_seconds(*.not_before))]
+    #[error(
+        "the certificate in {} is not valid until {}; check this host's clock",
+        .file.display(), humantime::format_rfc3339_seconds(*.not_before)
+    )]
     NotYetValid {
         file: PathBuf,
         /// The start of the validity period.
         not_before: SystemTime,
     },
     /// The key needs a passphrase.
-    #[error("the key in {file} is encrypted, and nobody is there to type its passphrase: openssl pkey -in {file} -out NEW writes it in the clear", file = .0.display())]
+    #[error("the key in {file} is protected by a passphrase, which is not supported; decrypt it with `openssl pkey \
+             -in {file} -out NEW`", file = .0.display())]
     EncryptedKey(PathBuf),
     /// The key type is not supported.
-    #[error("{} holds {key_type}; defib uses P-256, P-384, Ed25519, and RSA of 2048 to 4096 bits: have a certificate made for one of these", .file.display())]
+    #[error("{} contains {key_type}, which is not supported; issue a certificate with a P-256, P-384, Ed25519 or RSA \
+             (2048 to 4096 bits) key", .file.display())]
     UnsupportedKey {
         /// The key's file.
         file: PathBuf,
@@ -93,7 +101,7 @@ pub enum TlsCredentialError {
         key_type: String,
     },
     /// The key does not match the certificate.
-    #[error("the key in {} does not serve the certificate in {}: they were not made together", .key.display(), .certificate.display())]
+    #[error("the key in {} does not match the certificate in {}", .key.display(), .certificate.display())]
     KeyMismatch {
         /// The certificate's file.
         certificate: PathBuf,
@@ -101,7 +109,7 @@ pub enum TlsCredentialError {
         key: PathBuf,
     },
     /// ring does not offer what rustls needs. This cannot happen with the features that defib builds with.
-    #[error("no usable cryptography")]
+    #[error("no usable cryptography provider")]
     Provider,
 }
 

@@ -10,14 +10,18 @@ const CONNECTIONS_REFUSED: &str = "defib_lifeline_not_taken_total";
 
 /// Registers the help texts of these metrics with the recorder.
 pub fn describe_metrics() {
-    describe_gauge!(LISTENING, "1 while the lifeline takes connections");
-    describe_gauge!(OPEN_CONNECTIONS, "connections that go through the lifeline");
+    describe_gauge!(LISTENING, "Whether the API fallback is accepting connections (1) or not (0).");
+    describe_gauge!(OPEN_CONNECTIONS, "Number of open connections through the API fallback.");
     describe_counter!(
         CONNECTIONS_ENDED,
-        "connections by how they ended: closed, broken, cut, nobody (to forward to), full, silent"
+        "Total API fallback connections by how they ended: closed, broken, cut, nobody (no API server available), \
+         full, silent."
     );
-    describe_counter!(BYTES_FORWARDED, "bytes through the lifeline, to and from the API servers");
-    describe_counter!(CONNECTIONS_REFUSED, "connections that an API server did not take");
+    describe_counter!(BYTES_FORWARDED, "Total bytes forwarded by the API fallback to and from the API servers.");
+    describe_counter!(
+        CONNECTIONS_REFUSED,
+        "Total connections from the API fallback that an API server did not accept."
+    );
 }
 
 /// The metrics of one API fallback.

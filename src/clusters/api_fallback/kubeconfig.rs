@@ -32,7 +32,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 const OTHER_CLUSTER_REASON: &str = "its server is neither the VIP nor a node, and it does not trust this cluster's CA";
-const OTHER_CLUSTER_HINT: &str = "Name a kubeconfig of this cluster in `from`, or its context in `context`";
+const OTHER_CLUSTER_HINT: &str =
+    "Set `from` to a kubeconfig for this cluster, or set `context` to this cluster's context";
 
 /// Why the kubeconfig for operators was not written.
 #[derive(Debug, thiserror::Error)]
@@ -51,14 +52,15 @@ pub enum FallbackKubeconfigError {
     InvalidSource(String),
     /// The source points to other servers and trusts another CA. Its user's credential must not be sent to this
     /// cluster.
-    #[error("{} is for another cluster: {OTHER_CLUSTER_REASON}. {OTHER_CLUSTER_HINT}", .0.display())]
+    #[error("{} is for a different cluster ({OTHER_CLUSTER_REASON}). {OTHER_CLUSTER_HINT}", .0.display())]
     WrongCluster(PathBuf),
     /// Like `WrongCluster`, but an API server may have a certificate from another CA for the source's server name. Only
     /// a warning.
-    #[error("{} may be for another cluster: {OTHER_CLUSTER_REASON}. {OTHER_CLUSTER_HINT}", .0.display())]
+    #[error("{} may be for a different cluster ({OTHER_CLUSTER_REASON}). {OTHER_CLUSTER_HINT}", .0.display())]
     PossiblyWrongCluster(PathBuf),
     /// There is a file that defib did not write.
-    #[error("{} was not written by defib; move it away, or name another file for the lifeline's kubeconfig", .0.display())]
+    #[error("refusing to overwrite {} because defib did not create it; move the file or change \
+             `lifeline.kubeconfig.file`", .0.display())]
     ForeignFile(PathBuf),
     /// The file cannot be written.
     #[error("cannot write {}", .file.display())]
@@ -125,7 +127,7 @@ impl KubeconfigWriter {
                 Ok(Err(error)) => {
                     let text = format_error_chain(&error);
                     if health.report(Some(text.clone())) {
-                        tracing::error!(cluster = self.cluster, "no kubeconfig for people: {text}");
+                        tracing::error!(cluster = self.cluster, "failed to write the API fallback kubeconfig: {text}");
                     }
                     RETRY_DELAY
                 }
@@ -143,7 +145,7 @@ impl KubeconfigWriter {
         if let Some(address) = self.fallback_address {
             return KubeconfigTarget::Address(
                 address,
-                "through the lifeline, which leads to a ready API server".to_owned(),
+                "through the API fallback, which forwards to a ready API server".to_owned(),
             );
         }
         let has_usual_server = self.vip.is_some() || self.kubeconfig.source.is_some();
@@ -153,7 +155,7 @@ impl KubeconfigWriter {
         let find_node = |name: &NodeName| self.nodes.iter().find(|(node, _)| node == name);
         match (route.ready.iter().find_map(find_node), previous) {
             (Some((name, address)), _) if has_usual_server => {
-                KubeconfigTarget::Address(*address, format!("straight to {name}, since the VIP is dead"))
+                KubeconfigTarget::Address(*address, format!("directly to {name} because the VIP is down"))
             }
             (Some((name, address)), _) => KubeconfigTarget::Address(*address, format!("to {name}, which is ready")),
             (None, Some(previous)) => previous,
@@ -207,7 +209,7 @@ impl KubeconfigWriter {
             }
         };
         let header = format!(
-            "{} for the cluster {}: leads {explanation}. Changes are written over.\n",
+            "{} for cluster {}. Connects {explanation}. Manual changes will be overwritten.\n",
             file::HEADER_MARKER,
             self.cluster
         );

@@ -138,14 +138,16 @@ async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::debug!(cluster = fallback.cluster, %error, "accept");
-                fallback.warnings.warn("the lifeline cannot accept a connection: out of file descriptors, most likely");
+                tracing::debug!(cluster = fallback.cluster, %error, "accept failed");
+                fallback
+                    .warnings
+                    .warn("the API fallback cannot accept a connection (probably out of file descriptors)");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
         let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
-            fallback.warnings.warn("the lifeline is full, see its key `connections`; a client is reset");
+            fallback.warnings.warn("the API fallback reset a client connection (`lifeline.connections` limit reached)");
             fallback.metrics.record_ended("full");
             reset_on_drop(&stream);
             continue;
@@ -162,15 +164,15 @@ async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<
 async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
     let health = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, &fallback.cluster);
     let on_failure = |error: std::io::Error| {
-        health.report(Some(format!("it cannot listen on {}: {error}", fallback.listen)));
+        health.report(Some(format!("cannot listen on {}: {error}", fallback.listen)));
         fallback.metrics.set_listening(false);
-        tracing::error!(cluster = fallback.cluster, listen = %fallback.listen, %error, "the lifeline cannot listen");
+        tracing::error!(cluster = fallback.cluster, listen = %fallback.listen, %error, "API fallback cannot listen");
     };
     let listener = bind_with_retry(fallback.listen, on_failure).await;
     if !fallback.listen.ip().is_loopback() {
         tracing::warn!(
             cluster = fallback.cluster, listen = %fallback.listen,
-            "the lifeline is reachable from outside; TLS goes through to the API servers untouched"
+            "the API fallback is reachable from other hosts; TLS is passed through to the API servers"
         );
     }
     fallback.metrics.set_listening(true);
@@ -186,7 +188,7 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
     let candidates = fallback.candidates(&routes.borrow_and_update());
     let on_failure = |index: usize| fallback.metrics.record_refused(&fallback.servers[index].node);
     let Some((index, mut server)) = dial::dial_candidates(&candidates, on_failure).await else {
-        fallback.warnings.warn("no API server takes a connection; a client of the lifeline is reset");
+        fallback.warnings.warn("the API fallback reset a client connection because no API server accepts connections");
         fallback.metrics.record_ended("nobody");
         return reset_on_drop(&client);
     };

@@ -28,14 +28,14 @@ impl LogThrottle {
             return;
         }
         self.lock_suppressed().insert(message, 0);
-        tracing::warn!(cluster = &*self.cluster, "{message}; if more follow, they are counted");
+        tracing::warn!(cluster = &*self.cluster, "{message}; repeats are counted, not logged");
         let throttle = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(throttle.interval).await;
             let more = throttle.lock_suppressed().remove(message).unwrap_or(0);
             if more > 0 {
                 let seconds = throttle.interval.as_secs();
-                tracing::warn!(cluster = &*throttle.cluster, more, "{message}: {more} more within {seconds} s");
+                tracing::warn!(cluster = &*throttle.cluster, more, "{message} ({more} more in the last {seconds}s)");
             }
         });
     }

@@ -110,7 +110,7 @@ impl ClusterApiClient {
             let machines = self.get(state, &format!("{base_path}/machines?labelSelector={labels}"), deadline).await?;
             return Ok((cluster, parse_response(machines)?));
         }
-        let detail = format!("the management cluster has no Cluster {name} in the namespace {namespace}");
+        let detail = format!("Cluster {name} not found in namespace {namespace} of the management cluster");
         Err(ProbeFailure::Status { code: 404, detail }.into())
     }
 
@@ -139,10 +139,10 @@ impl ClusterApiClient {
         let endpoints = self.credential.check_status(deadline).await.metadata.endpoints;
         let server = endpoints.first().and_then(|url| KubeconfigServer::parse(url));
         let KubeconfigServer { host, port } =
-            server.ok_or_else(|| local_error("the kubeconfig names no server".to_owned()))?;
+            server.ok_or_else(|| local_error("the kubeconfig has no server".to_owned()))?;
         let addresses = match timeout_at(deadline, dns::resolve_host(&host, port)).await {
             Ok(resolved) => resolved.map_err(|error| local_error(format!("cannot resolve {host}: {error}")))?,
-            Err(_) => return Err(local_error(format!("cannot resolve {host} in time"))),
+            Err(_) => return Err(local_error(format!("timed out resolving {host}"))),
         };
         let mut connection =
             kubernetes::connect_to_host(&host, &addresses, access, deadline).await?.with_body_limit(MAX_BODY_BYTES);

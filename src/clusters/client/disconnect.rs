@@ -26,7 +26,7 @@ impl OnDisconnect {
 
 impl fmt::Debug for OnDisconnect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "OnDisconnect" } else { "OnDisconnect (nobody listens)" })
+        f.write_str(if self.0.is_some() { "OnDisconnect" } else { "OnDisconnect (no listener)" })
     }
 }
 

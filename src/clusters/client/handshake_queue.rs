@@ -23,7 +23,7 @@ static HANDSHAKE_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_HANDSHAKES
 
 /// No handshake permit became free, so no request was sent to the server.
 #[derive(Debug, thiserror::Error)]
-#[error("too many handshakes of ours were under way")]
+#[error("too many concurrent TLS handshakes")]
 pub(crate) struct HandshakeLimitError;
 
 /// Waits for a permit, calls `on_start`, and performs the handshake.

@@ -65,7 +65,8 @@ fn server_endpoints(reader: &YamlReader<'_>, context: &KubeconfigContext<'_>) ->
     let name = yaml::quote_value(context.cluster.0);
     let cluster = context.cluster.1;
     if let Some((key, node)) = UNSUPPORTED_CLUSTER_KEYS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
-        reader.error(node.position, format!("defib does not support {key}: give the cluster {name} its direct server"));
+        reader
+            .error(node.position, format!("`{key}` is not supported; point cluster {name} directly at the API server"));
         return None;
     }
     let node = cluster.get("server");
@@ -75,7 +76,7 @@ fn server_endpoints(reader: &YamlReader<'_>, context: &KubeconfigContext<'_>) ->
     {
         return Some(vec![url.to_owned()]);
     }
-    let text = format!("the cluster {name} needs a server of the form https://HOST:PORT, without a path");
+    let text = format!("cluster {name} needs a `server` of the form https://HOST:PORT, without a path");
     reader.error(node.unwrap_or(cluster).position, text);
     None
 }
@@ -109,9 +110,9 @@ fn ca_source(reader: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'
         YamlValue::Scalar(text) => parse_bool(text) == Some(true),
         _ => false,
     });
-    let reason = if skips_verify { "trusts whoever answers (insecure-skip-tls-verify)" } else { "names no authority" };
+    let reason = if skips_verify { "skips TLS verification (`insecure-skip-tls-verify`)" } else { "has no CA" };
     let text = format!(
-        "the cluster {} {reason}, and defib asks only whom it can check: add certificate-authority",
+        "cluster {} {reason}, but defib always verifies the server certificate; add `certificate-authority`",
         yaml::quote_value(name)
     );
     reader.error(cluster.position, text);
@@ -124,9 +125,9 @@ fn key_pair_sources(
     file: &Path,
     context: &KubeconfigContext<'_>,
 ) -> Option<(PemSource, PemSource)> {
-    let hint = "defib asks with a client certificate: defib credentials issue makes one";
+    let hint = "defib requires a client certificate (create one with `defib credentials issue`)";
     let Some((name, user)) = context.user else {
-        let text = format!("the context {} has no user; {hint}", yaml::quote_value(context.name));
+        let text = format!("context {} has no user; {hint}", yaml::quote_value(context.name));
         reader.error(context.fields.position, text);
         return None;
     };
@@ -137,8 +138,8 @@ fn key_pair_sources(
         _ => {
             let name = yaml::quote_value(name);
             let text = match UNSUPPORTED_AUTH_KEYS.iter().find(|method| user.get(method).is_some()) {
-                Some(method) => format!("the user {name} logs in by {method}; {hint}"),
-                None => format!("the user {name} lacks client-certificate or client-key; {hint}"),
+                Some(method) => format!("user {name} authenticates with `{method}`, which is not supported; {hint}"),
+                None => format!("user {name} is missing `client-certificate` or `client-key`; {hint}"),
             };
             reader.error(user.position, text);
             None
@@ -155,7 +156,7 @@ fn pem_source(reader: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -
         let encoded: Option<String> = text.map(|text| text.split_whitespace().collect());
         let bytes = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
         if bytes.is_none() {
-            reader.error(node.position, format!("{data_key} is not base64"));
+            reader.error(node.position, format!("`{data_key}` is not valid base64"));
         }
         return Some(bytes.map(|bytes| PemSource::Inline(file.to_owned(), bytes)));
     }
@@ -180,9 +181,13 @@ mod tests {
 
     fn kubeconfig_yaml(cluster: &str, user: &str) -> String {
         format!(
-            "apiVersion: v1\nkind: Config\ncurrent-context: a\ncontexts:\n- name: a\n  context: {{ cluster: prod, user: admin }}\n\
-             clusters:\n- name: prod\n  cluster:\n    server: https://192.0.2.100:6443\n    {cluster}\n\
-             users:\n- name: admin\n  user:\n    {user}\n"
+            "apiVersion: v1\nkind: Config\ncurrent-context: a\ncontexts:\n- name: a\n  \
+             context: {{ cluster: prod, user: admin }}\nclusters:\n- name: prod\n  \
+             cluster:\n    \
+             server: https://192.0.2.100:6443\n    \
+             {cluster}\nusers:\n- name: admin\n  \
+             user:\n    \
+             {user}\n"
         )
     }
 

@@ -312,7 +312,7 @@ async fn establish_connection(
     let address = host.clone();
     let driver = tokio::spawn(async move {
         if let Err(error) = connection.await {
-            tracing::trace!(%address, %error, "a held connection ended");
+            tracing::trace!(%address, %error, "persistent connection closed");
         }
         // If a request is in flight, its failure reports the disconnect.
         if !driver_in_flight.load(Ordering::Relaxed) {

@@ -75,7 +75,8 @@ impl ApiServerClient {
         if response.status != 200 {
             return Err(response.into_failure().into());
         }
-        parse_node_table(&response.body).ok_or_else(|| ProbeFailure::Malformed("no table of nodes".to_owned()).into())
+        parse_node_table(&response.body)
+            .ok_or_else(|| ProbeFailure::Malformed("expected a table of nodes".to_owned()).into())
     }
 }
 

@@ -119,10 +119,10 @@ impl EtcdDisk {
 #[derive(Debug, thiserror::Error)]
 pub enum TalosActionError {
     /// The request was never sent: nothing was done.
-    #[error("nothing was sent: {0}")]
+    #[error("request not sent: {0}")]
     NotSent(ProbeError),
     /// The wrong machine responded: nothing was done.
-    #[error("nothing was sent: {actual} answers at the address of {expected}")]
+    #[error("request not sent because the address of {expected} belongs to {actual}")]
     WrongMachine {
         /// The name under which defib knows the machine.
         expected: String,
@@ -130,10 +130,10 @@ pub enum TalosActionError {
         actual: String,
     },
     /// Talos refused: nothing was done.
-    #[error("refused: {0}")]
+    #[error("request rejected: {0}")]
     Refused(ProbeError),
     /// There was no definite response: the change may have been made.
-    #[error("no clear answer: {0}")]
+    #[error("no definite response: {0}")]
     OutcomeUnknown(ProbeError),
 }
 
@@ -453,7 +453,7 @@ fn etcd_disk_from_volume(volume: Result<VolumeStatus, ResourceReadError>) -> Res
         Ok(volume) if !volume.location.is_empty() => Ok(EtcdDisk::Dedicated),
         Ok(volume) if volume.r#type == VOLUME_TYPE_DIRECTORY => Ok(EtcdDisk::Ephemeral),
         Ok(_) => Err(ResourceReadError::Probe(
-            ProbeFailure::Protocol(format!("the partition {ETCD_VOLUME} is nowhere yet")).into(),
+            ProbeFailure::Protocol(format!("the {ETCD_VOLUME} partition has no location yet")).into(),
         )),
         Err(ResourceReadError::Absent(_)) => Ok(EtcdDisk::Ephemeral),
         Err(error) => Err(error),
@@ -469,7 +469,7 @@ fn spawn_detached<T: Send + 'static>(
     async move {
         match call.await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(Status::deadline_exceeded("no answer")),
+            Ok(Err(_)) => Err(Status::deadline_exceeded("no response")),
             Err(error) => Err(Status::unknown(error.to_string())),
         }
     }
@@ -478,7 +478,7 @@ fn spawn_detached<T: Send + 'static>(
 /// Returns the single message of a reply, or the failure in its metadata.
 fn single_message<T>(messages: Vec<T>, metadata: impl Fn(&T) -> Option<&wire::Metadata>) -> Result<T, ProbeError> {
     let Some(message) = messages.into_iter().next() else {
-        return Err(ProbeFailure::Protocol("a reply without a message".to_owned()).into());
+        return Err(ProbeFailure::Protocol("the reply contains no message".to_owned()).into());
     };
     if let Some(metadata) = metadata(&message) {
         let status = metadata.status.clone().unwrap_or_default();

@@ -10,7 +10,7 @@ use crate::node::Node;
 
 pub(super) async fn run(node: &dyn Node, step: &StepPermit, directory: &Path) -> StepOutcome {
     let evidence = node.collect_evidence().await;
-    let text = format!("evidence of step {} on {} in {}\n{evidence}", step.id(), step.node(), step.cluster());
+    let text = format!("evidence for step {} on {} in {}\n{evidence}", step.id(), step.node(), step.cluster());
     let file = super::evidence_path(directory, step, "txt");
     let path = file.clone();
     let directory = directory.to_owned();
@@ -18,8 +18,8 @@ pub(super) async fn run(node: &dyn Node, step: &StepPermit, directory: &Path) ->
         private_files::create_dir_all(&directory).and_then(|()| private_files::write_atomic(&file, &text).map(drop))
     };
     match tokio::task::spawn_blocking(write).await {
-        Ok(Ok(())) => StepOutcome::Done(format!("kept in {}", path.display())),
-        Ok(Err(error)) => StepOutcome::Failed(format!("cannot keep {}: {error}", path.display())),
-        Err(error) => StepOutcome::Failed(format!("cannot keep {}: {error}", path.display())),
+        Ok(Ok(())) => StepOutcome::Done(format!("saved to {}", path.display())),
+        Ok(Err(error)) => StepOutcome::Failed(format!("cannot write {}: {error}", path.display())),
+        Err(error) => StepOutcome::Failed(format!("cannot write {}: {error}", path.display())),
     }
 }

@@ -28,7 +28,7 @@ pub(super) async fn run(
     let member = |name: &str| {
         let found = members.iter().find(|(node, _)| node == name).map(|(_, member)| member);
         found.ok_or_else(|| {
-            StepOutcome::Failed(format!("no etcd is configured for {name}: the cluster needs the key etcd"))
+            StepOutcome::Failed(format!("no etcd credential is configured for {name}; add `etcd` to the cluster"))
         })
     };
     let transfer = async || -> Result<StepOutcome, StepOutcome> {
@@ -36,35 +36,35 @@ pub(super) async fn run(
         let successor = member(to)?;
         let fetch_status = async |name: &str, member: &EtcdMemberClient| {
             let status = member.status(STATUS_TIMEOUT).await;
-            status.map_err(|error| StepOutcome::Failed(format!("{name} does not answer: {error}")))
+            status.map_err(|error| StepOutcome::Failed(format!("etcd on {name} is not responding ({error})")))
         };
         let leader_status = fetch_status(from, leader).await?;
         let successor_status = fetch_status(to, successor).await?;
         check_preconditions(from, &leader_status, to, &successor_status).map_err(StepOutcome::Failed)?;
         Ok(match leader.move_leader(successor_status.member_id, deadline).await {
-            Ok(()) => StepOutcome::Done(format!("{to} leads")),
+            Ok(()) => StepOutcome::Done(format!("{to} is now the leader")),
             Err(error) => failure_outcome(from, to, &error),
         })
     };
     match awake_time::timeout(timeout, transfer()).await {
         Ok(result) => result.unwrap_or_else(|not_started| not_started),
-        Err(_) => StepOutcome::Unknown(format!("not done within {}", HumanDuration(timeout))),
+        Err(_) => StepOutcome::Unknown(format!("timed out after {}", HumanDuration(timeout))),
     }
 }
 
 /// Checks that the engine's conditions still hold.
 fn check_preconditions(from: &str, leader: &EtcdStatus, to: &str, successor: &EtcdStatus) -> Result<(), String> {
     if leader.leader != leader.member_id {
-        return Err(format!("{from} no longer leads"));
+        return Err(format!("{from} is no longer the leader"));
     }
     if successor.learner || successor.leader != leader.member_id || successor.cluster_id != leader.cluster_id {
-        return Err(format!("{to} is no voter that follows {from}"));
+        return Err(format!("{to} is not a voting member that follows {from}"));
     }
     Ok(())
 }
 
 fn failure_outcome(from: &str, to: &str, error: &ProbeError) -> StepOutcome {
-    StepError::from_etcd_error(&format!("{from} hands over to {to}"), error).into()
+    StepError::from_etcd_error(&format!("leadership transfer from {from} to {to}"), error).into()
 }
 
 #[cfg(test)]

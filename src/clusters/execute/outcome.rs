@@ -61,16 +61,20 @@ pub(super) async fn run_multi_part_step(
 ) -> StepOutcome {
     let mut completed = Vec::new();
     let result = awake_time::timeout(timeout, parts(&mut completed)).await;
-    let so_far = if completed.is_empty() { "nothing was changed".to_owned() } else { completed.join(", ") };
+    let so_far = if completed.is_empty() { "no changes".to_owned() } else { completed.join(", ") };
     match result {
         Ok(Ok(())) => StepOutcome::Done(so_far),
         // If an earlier part was done, the outcome must not say that nothing was done.
         Ok(Err(StepError::Refused(reason))) if completed.is_empty() => StepOutcome::Refused(reason),
         Ok(Err(StepError::Failed(reason) | StepError::Refused(reason))) => {
-            StepOutcome::Failed(format!("{reason}; so far: {so_far}"))
+            StepOutcome::Failed(format!("{reason}. Completed so far: {so_far}"))
         }
-        Ok(Err(StepError::OutcomeUnknown(reason))) => StepOutcome::Unknown(format!("{reason}; so far: {so_far}")),
-        Err(_) => StepOutcome::Unknown(format!("not done within {}; so far: {so_far}", HumanDuration(timeout))),
+        Ok(Err(StepError::OutcomeUnknown(reason))) => {
+            StepOutcome::Unknown(format!("{reason}. Completed so far: {so_far}"))
+        }
+        Err(_) => {
+            StepOutcome::Unknown(format!("timed out after {}. Completed so far: {so_far}", HumanDuration(timeout)))
+        }
     }
 }
 

@@ -49,42 +49,44 @@ async fn reclaim(
     let source = snapshot::select_source_member(&before.iter().collect::<Vec<_>>());
     let (name, member) = source
         .and_then(|index| members.get(index))
-        .ok_or_else(|| StepError::Failed("no member can give a snapshot".to_owned()))?;
+        .ok_or_else(|| StepError::Failed("no etcd member can provide a snapshot".to_owned()))?;
     let file = super::evidence_path(directory, step, "db");
     private_files::create_dir_all(directory)
         .map_err(|error| StepError::Failed(format!("{}: {error}", directory.display())))?;
     snapshot::save_snapshot(member, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
-    completed.push(format!("a snapshot of {name} is kept in {}", file.display()));
+    completed.push(format!("saved a snapshot of {name} to {}", file.display()));
 
     // The snapshot may have taken minutes.
     fetch_statuses(members).await.map_err(StepError::Failed)?;
     let revision = member
         .compact(deadline)
         .await
-        .map_err(|error| StepError::from_etcd_error(&format!("compaction by {name}"), &error))?;
+        .map_err(|error| StepError::from_etcd_error(&format!("compaction on {name}"), &error))?;
     completed.push(format!("compacted at revision {revision}"));
     for (name, member) in leader_last(members, &before) {
         fetch_statuses(members).await.map_err(StepError::Failed)?;
         member
             .defragment(deadline)
             .await
-            .map_err(|error| StepError::from_etcd_error(&format!("defragmentation by {name}"), &error))?;
-        completed.push(format!("{name} defragmented"));
+            .map_err(|error| StepError::from_etcd_error(&format!("defragmentation on {name}"), &error))?;
+        completed.push(format!("defragmented {name}"));
     }
     let after = fetch_statuses(members).await.map_err(StepError::Failed)?;
     let size_before = largest_db_size(&before);
     let size_after = largest_db_size(&after);
-    let sizes = format!("{} MiB of {} MiB are left", size_after / MIB, size_before / MIB);
+    let sizes = format!("database size is now {} MiB (was {} MiB)", size_after / MIB, size_before / MIB);
     if size_after.saturating_mul(100) > size_before.saturating_mul(REMAINING_PERCENT_MAX) {
-        let reason = format!("{sizes}: it is in use, so NOSPACE stays; delete something or raise the quota");
+        let reason = format!(
+            "{sizes}; the remaining space is in use, so the NOSPACE alarm stays active. Delete data or raise the quota"
+        );
         return Err(StepError::Failed(reason));
     }
     completed.push(sizes);
     let disarmed = member
         .disarm_no_space(deadline)
         .await
-        .map_err(|error| StepError::from_etcd_error(&format!("disarming by {name}"), &error))?;
-    completed.push(format!("NOSPACE of {disarmed} members disarmed"));
+        .map_err(|error| StepError::from_etcd_error(&format!("disarming the NOSPACE alarm on {name}"), &error))?;
+    completed.push(format!("disarmed the NOSPACE alarm on {disarmed} of the members"));
     Ok(())
 }
 
@@ -92,28 +94,31 @@ async fn reclaim(
 async fn fetch_statuses(members: &[NodeMember]) -> Result<Vec<EtcdStatus>, String> {
     let mut statuses = Vec::new();
     for (name, member) in members {
-        let status = member.status(STATUS_TIMEOUT).await.map_err(|error| format!("{name} does not answer: {error}"))?;
+        let status = member
+            .status(STATUS_TIMEOUT)
+            .await
+            .map_err(|error| format!("etcd on {name} is not responding ({error})"))?;
         statuses.push(require_healthy(name, status)?);
     }
     if statuses.is_empty() {
-        return Err("no etcd is configured: the cluster needs the key etcd".to_owned());
+        return Err("no etcd credential is configured; add `etcd` to the cluster".to_owned());
     }
     let cluster_id = statuses.first().map(|status| status.cluster_id);
     if statuses.iter().any(|status| Some(status.cluster_id) != cluster_id) {
-        return Err("the members belong to different clusters".to_owned());
+        return Err("the etcd members belong to different clusters".to_owned());
     }
     Ok(statuses)
 }
 
 fn require_healthy(name: &str, status: EtcdStatus) -> Result<EtcdStatus, String> {
     if let Some(error) = snapshot::corruption_error(&status) {
-        return Err(format!("{name} complains: {error}"));
+        return Err(format!("etcd on {name} reports an error ({error})"));
     }
     if status.learner {
-        return Err(format!("{name} is a learner"));
+        return Err(format!("etcd on {name} is a learner"));
     }
     if status.leader == 0 {
-        return Err(format!("{name} follows no leader"));
+        return Err(format!("etcd on {name} has no leader"));
     }
     Ok(status)
 }

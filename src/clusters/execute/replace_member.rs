@@ -78,60 +78,62 @@ async fn replace(
     let target_node = step.node().as_str();
     if !talos.roles(AwakeInstant::now() + STATUS_TIMEOUT).await.iter().any(|role| role == ADMIN_ROLE) {
         return Err(StepError::Failed(format!(
-            "Talos erases a machine for {ADMIN_ROLE} alone, which our credential is not"
+            "wiping a node requires the Talos role {ADMIN_ROLE}, which defib's credential does not have"
         )));
     }
     let unknown_disk =
-        |error| StepError::Failed(format!("where {target_node} keeps etcd's data is not known: {error}"));
+        |error| StepError::Failed(format!("cannot determine where {target_node} stores its etcd data ({error})"));
     let disk = talos.etcd_disk(STATUS_TIMEOUT).await.map_err(unknown_disk)?;
     let membership = query_peers(members, target_node).await.map_err(StepError::Failed)?;
-    let (name, peer) = membership.peers.first().ok_or_else(|| StepError::Failed("it has no peers".to_owned()))?;
+    let (name, peer) =
+        membership.peers.first().ok_or_else(|| StepError::Failed("the etcd member has no peers".to_owned()))?;
     if membership.target_id.is_some() {
         let target = members.iter().find(|(node, _)| node == target_node).map(|(_, member)| member);
-        let target = target.ok_or_else(|| StepError::Failed(format!("no etcd is configured for {target_node}")))?;
+        let target =
+            target.ok_or_else(|| StepError::Failed(format!("no etcd credential is configured for {target_node}")))?;
         verify_store_diverged(&membership.peers, target_node, target).await.map_err(StepError::Failed)?;
     }
     let file = super::evidence_path(directory, step, "db");
     private_files::create_dir_all(directory)
         .map_err(|error| StepError::Failed(format!("{}: {error}", directory.display())))?;
     snapshot::save_snapshot(peer, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
-    completed.push(format!("a snapshot of {name} is kept in {}", file.display()));
+    completed.push(format!("saved a snapshot of {name} to {}", file.display()));
 
     // The snapshot may have taken minutes.
     if query_peers(members, target_node).await.map_err(StepError::Failed)?.target_id != membership.target_id {
-        return Err(StepError::Failed("etcd's members changed meanwhile".to_owned()));
+        return Err(StepError::Failed("etcd membership changed during the snapshot".to_owned()));
     }
     if let Some(id) = membership.target_id {
         peer.remove_member(id, deadline)
             .await
-            .map_err(|error| StepError::from_etcd_error(&format!("removal by {name}"), &error))?;
-        completed.push(format!("member {id:x} removed"));
+            .map_err(|error| StepError::from_etcd_error(&format!("member removal through {name}"), &error))?;
+        completed.push(format!("removed member {id:x}"));
     }
     let mut corrupt_ids: Vec<u64> = Vec::from_iter(membership.target_id);
     corrupt_ids.extend_from_slice(&membership.removed_corrupt_ids);
     for id in corrupt_ids {
-        peer.disarm_corrupt(id, deadline)
-            .await
-            .map_err(|error| StepError::from_etcd_error(&format!("disarming by {name}"), &error))?;
-        completed.push(format!("CORRUPT of {id:x} disarmed"));
+        peer.disarm_corrupt(id, deadline).await.map_err(|error| {
+            StepError::from_etcd_error(&format!("disarming the CORRUPT alarm through {name}"), &error)
+        })?;
+        completed.push(format!("disarmed the CORRUPT alarm of member {id:x}"));
     }
     wait_for_leader(&membership.peers, deadline).await.map_err(StepError::Failed)?;
     let remaining = deadline.saturating_duration_since(AwakeInstant::now());
     let actor_id =
         talos.reset_ephemeral(disk, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining)).await?;
-    completed.push(format!("Talos of {target_node} erases and reboots{}", actor_suffix(&actor_id)));
+    completed.push(format!("Talos is wiping and rebooting {target_node}{}", actor_suffix(&actor_id)));
     Ok(())
 }
 
 fn actor_suffix(actor_id: &str) -> String {
-    if actor_id.is_empty() { String::new() } else { format!(" as {actor_id}") }
+    if actor_id.is_empty() { String::new() } else { format!(" (actor ID {actor_id})") }
 }
 
 /// Queries all peers of the target node. Fails if any report is unexpected.
 async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerMembership, String> {
     let mut responses: Vec<(NamedMember, EtcdStatus, MemberIdList)> = Vec::new();
     for (name, member) in members.iter().filter(|(node, _)| node != target_node) {
-        let unresponsive = |error| format!("{name} does not answer: {error}");
+        let unresponsive = |error| format!("etcd on {name} is not responding ({error})");
         let status = member.status(STATUS_TIMEOUT).await.map_err(unresponsive)?;
         let list = member.members(STATUS_TIMEOUT).await.map_err(unresponsive)?;
         let mut ids: MemberIdList = list.members.iter().map(|member| (member.id, member.learner)).collect();
@@ -164,16 +166,16 @@ fn removed_corrupt_members(reports: &[PeerReport<'_>]) -> Vec<u64> {
 /// Returns the ID of the target node's member if its peers still list it. `reported_id` is the ID that the member
 /// itself reports.
 fn identify_target_member(reports: &[PeerReport<'_>], reported_id: Option<u64>) -> Result<Option<u64>, String> {
-    let Some((_, first, list)) = reports.first() else { return Err("it has no peers".to_owned()) };
+    let Some((_, first, list)) = reports.first() else { return Err("the etcd member has no peers".to_owned()) };
     for (name, status, peer_list) in reports {
         if status.leader == 0 {
-            return Err(format!("{name} follows no leader"));
+            return Err(format!("etcd on {name} has no leader"));
         }
         if status.cluster_id != first.cluster_id || peer_list != list {
-            return Err(format!("{name} is in another cluster than its peers, or lists other members"));
+            return Err(format!("etcd on {name} has a different cluster ID or member list than its peers"));
         }
         if !list.iter().any(|(id, _)| *id == status.member_id) {
-            return Err(format!("{name} is not among the members that it lists"));
+            return Err(format!("etcd on {name} is missing from its own member list"));
         }
     }
     if let Some((id, _)) = list.iter().find(|(_, learner)| *learner) {
@@ -183,18 +185,22 @@ fn identify_target_member(reports: &[PeerReport<'_>], reported_id: Option<u64>) 
     let non_peers: Vec<u64> = list.iter().filter(is_not_peer).map(|(id, _)| *id).collect();
     match (non_peers.as_slice(), reported_id) {
         ([], None) => Ok(None),
-        ([], Some(reported_id)) => Err(format!("it answers as member {reported_id:x}, which its peers do not list")),
+        ([], Some(reported_id)) => {
+            Err(format!("the target reports member ID {reported_id:x}, which is not in its peers' member list"))
+        }
         ([id], reported_id) => {
             if reported_id != Some(*id) {
-                return Err(format!("its peers list member {id:x}, and it does not answer as that"));
+                return Err(format!("the peers list member {id:x}, but the target does not report that ID"));
             }
             let mut alarms = reports.iter().flat_map(|(_, status, _)| status.corrupt_members()).peekable();
             if alarms.peek().is_none() || !alarms.all(|named| named == Some(*id)) {
-                return Err(format!("the alarm CORRUPT does not name member {id:x} alone"));
+                return Err(format!("member {id:x} must be the only member with a CORRUPT alarm"));
             }
             Ok(Some(*id))
         }
-        (several, _) => Err(format!("etcd has {} members that are not configured", several.len() - 1)),
+        (several, _) => {
+            Err(format!("etcd has members that are not in defib's configuration ({} unknown)", several.len() - 1))
+        }
     }
 }
 
@@ -210,7 +216,7 @@ async fn verify_store_diverged(
             Ok((peer_hashes, target_hash)) => match store_differs(&peer_hashes, target_hash) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {
-                    return Err(format!("the store of {target_node} is like those of its peers: nothing is corrupt"));
+                    return Err(format!("the etcd data on {target_node} matches its peers, so it is not corrupt"));
                 }
                 Err(inconclusive) => last_error = inconclusive,
             },
@@ -218,14 +224,14 @@ async fn verify_store_diverged(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    Err(format!("the stores were not compared: {last_error}"))
+    Err(format!("cannot compare the members' data ({last_error})"))
 }
 
 async fn fetch_hashes(
     peers: &[NamedMember],
     target: &EtcdMemberClient,
 ) -> Result<(Vec<EtcdStoreHash>, EtcdStoreHash), String> {
-    let (_, first) = peers.first().ok_or("it has no peers")?;
+    let (_, first) = peers.first().ok_or("the etcd member has no peers")?;
     let revision = first.revision(STATUS_TIMEOUT).await.map_err(|error| error.to_string())?;
     let mut peer_hashes = Vec::new();
     for (name, member) in peers {
@@ -238,13 +244,13 @@ async fn fetch_hashes(
 /// Returns whether the target's store differs from its peers' stores, or an error if the comparison is inconclusive.
 fn store_differs(peer_hashes: &[EtcdStoreHash], target_hash: EtcdStoreHash) -> Result<bool, String> {
     let [first, _, ..] = peer_hashes else {
-        return Err("two others are needed to tell which store is right".to_owned());
+        return Err("at least two peers are needed to determine which data is correct".to_owned());
     };
     if peer_hashes.iter().any(|peer| peer.compact_revision != target_hash.compact_revision) {
-        return Err("they are compacted at different revisions".to_owned());
+        return Err("the members are compacted at different revisions".to_owned());
     }
     if peer_hashes.iter().any(|peer| peer.hash != first.hash) {
-        return Err("the stores of its peers differ from each other".to_owned());
+        return Err("the peers' hashes differ from each other".to_owned());
     }
     Ok(first.hash != target_hash.hash)
 }
@@ -266,7 +272,7 @@ async fn wait_for_leader(peers: &[NamedMember], deadline: AwakeInstant) -> Resul
             return Ok(());
         }
         if AwakeInstant::now() + RETRY_INTERVAL >= deadline {
-            return Err("the others found no leader".to_owned());
+            return Err("the remaining members did not elect a leader".to_owned());
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -51,9 +51,9 @@ async fn send_request(talos: &TalosClient, request: NodeRequest) -> Result<StepO
         NodeOperation::Reboot(mode) => talos.reboot(mode, send_before, timeout).await?,
     };
     Ok(StepOutcome::Done(match operation {
-        _ if response.is_empty() => "Talos accepted it".to_owned(),
-        NodeOperation::Reboot(_) => format!("Talos accepted it as {response}"),
-        _ => format!("Talos said {response:?}"),
+        _ if response.is_empty() => "Talos accepted the request".to_owned(),
+        NodeOperation::Reboot(_) => format!("Talos accepted the request (actor ID {response})"),
+        _ => format!("Talos responded {response:?}"),
     }))
 }
 
@@ -68,10 +68,10 @@ async fn restart_container(
     let name = container.name();
     let containers = match talos.containers(LIST_TIMEOUT).await {
         Ok(containers) => containers,
-        Err(error) => return Ok(StepOutcome::Failed(format!("which container runs is not known: {error}"))),
+        Err(error) => return Ok(StepOutcome::Failed(format!("cannot list containers: {error}"))),
     };
     let Some(running) = containers.iter().find(|candidate| candidate.running && candidate.name == name) else {
-        return Ok(StepOutcome::Failed(format!("no container {name} runs")));
+        return Ok(StepOutcome::Failed(format!("container {name} is not running")));
     };
     talos.restart_container(running, send_before, timeout).await?;
     Ok(StepOutcome::Done(format!("Talos stopped {name} {}", running.id)))

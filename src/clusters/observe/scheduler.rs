@@ -52,7 +52,7 @@ pub async fn run_shared(
     let mut in_flight: JoinSet<FinishedProbe> = JoinSet::new();
     let mut tasks: HashMap<tokio::task::Id, usize> = HashMap::new();
     let Some(mut disconnects) = observer.clients.take_disconnects() else {
-        tracing::error!("two cannot observe through one observer");
+        tracing::error!("this observer is already in use by another scheduler");
         return;
     };
     let mut changes = observer.changes.lock().await;
@@ -90,7 +90,8 @@ pub async fn run_shared(
                         to_start.extend(scheduler.on_finished(finished, clock.tick()));
                     }
                     Err(error) => {
-                        tracing::error!(%error, "a probe did not end by itself; it is asked again in its turn");
+                        tracing::error!(%error, "a probe task was aborted or panicked; it will run again at its next \
+                            interval");
                         if let Some(index) = tasks.remove(&error.id()) {
                             scheduler.states[index].in_flight = false;
                         }
@@ -193,7 +194,7 @@ impl ProbeScheduler {
     /// Returns the probe to start for a request, or `None` if it is in flight, in which case it runs again afterwards.
     fn try_start_requested(&mut self, request: &(ProbeTarget, ProbeKind)) -> Option<usize> {
         let Some(&index) = self.index_by_probe.get(request) else {
-            tracing::debug!(target = %request.0, kind = request.1.name(), "wished for and not configured");
+            tracing::debug!(target = %request.0, kind = request.1.name(), "the requested probe is not configured");
             return None;
         };
         let state = &mut self.states[index];

@@ -43,7 +43,7 @@ impl StartupTracker {
 }
 
 fn not_ready(kind: ProbeKind) -> ProbeData {
-    let failing_checks = vec!["it starts, and has not read its roles yet".to_owned()];
+    let failing_checks = vec!["still starting (RBAC roles not loaded yet)".to_owned()];
     match kind {
         ProbeKind::Vip => ProbeData::Vip(VipStatus::default()),
         _ => ProbeData::Apiserver(ApiserverStatus { live: true, failing_checks, ..ApiserverStatus::default() }),

@@ -160,7 +160,7 @@ impl TalosWatchCache {
         let invalidate = self.invalidator();
         let task = tokio::spawn(async move {
             let result = stream.await;
-            tracing::debug!(node = %target, ?source, ended = ?result, "a watch ended; defib asks in every round instead");
+            tracing::debug!(node = %target, ?source, ended = ?result, "watch closed; falling back to polling");
             kinds.iter().copied().for_each(invalidate);
         });
         Some(ActiveWatch { connection, task, quiet_since, started_at: self.clock.tick(), restart_delay })

@@ -96,7 +96,7 @@ impl SnapshotDirectory {
         let mut files = Vec::new();
         for (index, entry) in entries.enumerate() {
             if index == MAX_ENTRIES {
-                return Err(io::Error::other(format!("more than {MAX_ENTRIES} files are there")));
+                return Err(io::Error::other(format!("the directory contains more than {MAX_ENTRIES} files")));
             }
             files.extend(parse_snapshot_path(&self.cluster, entry?.path()));
         }

@@ -17,35 +17,35 @@ const PROOFS: &[(&str, PlaybookProof)] = &[
         "restart-kubelet",
         PlaybookProof::LabTested {
             test: "drill::back_off",
-            success_rate: "10 times in a row, and once in every `make test-lab`",
+            success_rate: "10 times in a row, and once in every `make test-lab` run",
         },
     ),
     (
         "restart-apiserver",
         PlaybookProof::LabTested {
             test: "playbooks::a_hung_api_server_is_restarted",
-            success_rate: "once in every `make test-lab`",
+            success_rate: "once in every `make test-lab` run",
         },
     ),
     (
         "release-vip",
         PlaybookProof::LabTested {
             test: "talos::real_nodes_stay_healthy_and_are_repaired",
-            success_rate: "once in every `make test-lab`, on real Talos",
+            success_rate: "once in every `make test-lab` run, on real Talos",
         },
     ),
     (
         "reclaim-space",
         PlaybookProof::LabTested {
             test: "etcd_quota::a_full_etcd_takes_writes_again",
-            success_rate: "once in every `make test-lab`",
+            success_rate: "once in every `make test-lab` run",
         },
     ),
     (
         "replace-corrupt-member",
         PlaybookProof::LabTested {
             test: "replace::a_corrupt_member_joins_anew_by_a_persons_word",
-            success_rate: "once in every `make test-lab`",
+            success_rate: "once in every `make test-lab` run",
         },
     ),
     (
@@ -70,13 +70,13 @@ const PROOFS: &[(&str, PlaybookProof)] = &[
         "reset-frozen-vm",
         PlaybookProof::LabTested {
             test: "drill::incident_a",
-            success_rate: "10 times in a row, and once in every `make nightly`, on a stand-in for Proxmox VE",
+            success_rate: "10 times in a row, and once in every `make nightly` run, with a mock Proxmox VE API",
         },
     ),
 ];
 
 /// In these tests the nodes' real components run in process groups, not in VMs.
-const ON_PROXMOX_STAND_IN: &str = "once in every `make test-lab`, on a stand-in for Proxmox VE";
+const ON_PROXMOX_STAND_IN: &str = "once in every `make test-lab` run, with a mock Proxmox VE API";
 
 /// Returns the playbook's proof. Changes to its comments are ignored.
 pub(super) fn proof_for(playbook: &Playbook, text: &str) -> PlaybookProof {

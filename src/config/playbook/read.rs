@@ -93,9 +93,7 @@ pub fn deprecation_warning(playbook: &Playbook) -> Option<String> {
     let YamlValue::Map(entries) = &root.value else { return None };
     let line = entries.iter().find(|entry| entry.key == old)?.position.line;
     let name = &playbook.name;
-    Some(format!(
-        "playbook {name}, line {line}: `{old}` is now called `{new}`; the old name still works, please change it"
-    ))
+    Some(format!("playbook {name}, line {line}: `{old}` is deprecated but still works; rename it to `{new}`"))
 }
 
 /// Returns the playbook and the positions of its `when` and `on-failure` keys.
@@ -174,7 +172,7 @@ fn reject_repair_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>) {
     for key in ["limits", "veto", "verify", "on-failure"] {
         if let Some(node) = map.get(key) {
             let text =
-                format!("{key} is of no use: no step changes anything, so it runs once while its finding is open");
+                format!("`{key}` has no effect in a read-only playbook, which runs once while its finding is open");
             reader.error(node.position, text);
         }
     }
@@ -188,7 +186,8 @@ fn cooldown_error(limits: &PlaybookLimits, verify: &Verification) -> Option<Stri
         return None;
     }
     Some(format!(
-        "cooldown {} is shorter than {}, verify's within and steady-for: a run could follow one still judged",
+        "`cooldown` ({}) must be at least {} (`verify.within` plus `verify.steady-for`), or a run could start while \
+         the previous run is still being verified",
         HumanDuration(cooldown),
         HumanDuration(verify_time)
     ))
@@ -201,7 +200,7 @@ fn limits_error(per_node: &RateLimit, per_cluster: &RateLimit) -> Option<String>
     if node <= cluster {
         return None;
     }
-    Some(format!("per-node allows {node} runs, per-cluster only {cluster}"))
+    Some(format!("`per-node` ({node}) must not exceed `per-cluster` ({cluster})"))
 }
 
 /// Lints a playbook's limits and timing against these thresholds. A file with such errors would be rejected.
@@ -246,7 +245,7 @@ pub fn verify_timeout_error(
         return None;
     }
     Some(format!(
-        "within {} is shorter than {}: {slowest} takes {} to work, and {} {} to be seen gone",
+        "`within` ({}) must be at least {} because {slowest} needs {} to take effect and {} needs {} to resolve",
         HumanDuration(verify.within),
         HumanDuration(minimum),
         HumanDuration(slowest.settle_time()),
@@ -263,7 +262,10 @@ fn parse_veto(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     }
     let veto = reader.parse_duration(node.position, text, "veto")?;
     if veto > MAX_VETO {
-        reader.error(node.position, format!("veto {} is longer than {}", HumanDuration(veto), HumanDuration(MAX_VETO)));
+        reader.error(
+            node.position,
+            format!("`veto` ({}) must be at most {}", HumanDuration(veto), HumanDuration(MAX_VETO)),
+        );
         return None;
     }
     Some(veto)
@@ -280,7 +282,7 @@ fn parse_when(reader: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigge
 fn parse_cleared(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static DiagnosisRule> {
     let nodes = if let YamlValue::List(items) = &node.value { items.as_slice() } else { std::slice::from_ref(node) };
     if nodes.is_empty() || nodes.len() > MAX_CLEARED_FINDINGS {
-        reader.error(node.position, format!("cleared names 1 to {MAX_CLEARED_FINDINGS} findings"));
+        reader.error(node.position, format!("`cleared` must list 1 to {MAX_CLEARED_FINDINGS} findings"));
         return Vec::new();
     }
     let parsed: Vec<_> =
@@ -297,7 +299,7 @@ fn parse_finding(reader: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<
 fn parse_requirements(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredCheck> {
     let items = reader.list(node, "require").unwrap_or_default();
     if items.len() > MAX_REQUIREMENTS {
-        reader.error(node.position, format!("{} requirements are more than {MAX_REQUIREMENTS}", items.len()));
+        reader.error(node.position, format!("too many requirements ({}, maximum {MAX_REQUIREMENTS})", items.len()));
         return Vec::new();
     }
     let parsed: Vec<_> =
@@ -308,18 +310,18 @@ fn parse_requirements(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredC
 }
 
 fn parse_requirement(reader: &YamlReader<'_>, node: &YamlNode) -> Option<RequiredCheck> {
-    let (name, position, argument) = parse_named_item(reader, node, "a requirement", "name or name: duration")?;
+    let (name, position, argument) = parse_named_item(reader, node, "a requirement", "`NAME` or `NAME: DURATION`")?;
     let names = check::REQUIREMENTS.iter().map(|check| check.name);
     let check = reader.keyword(position, name, "check", check::find_requirement, names)?;
     let duration = match (check.takes_duration, argument) {
         (false, None) => None,
         (true, Some(argument)) => Some(reader.duration(argument, name)?),
         (true, None) => {
-            reader.error(position, format!("check {name} needs a duration, such as {name}: 5m"));
+            reader.error(position, format!("check `{name}` requires a duration, such as `{name}: 5m`"));
             return None;
         }
         (false, Some(argument)) => {
-            reader.error(argument.position, format!("check {name} takes no duration"));
+            reader.error(argument.position, format!("check `{name}` does not take a duration"));
             return None;
         }
     };
@@ -341,12 +343,12 @@ fn parse_named_item<'n>(
                 Some((&entry.key, entry.position, value))
             }
             _ => {
-                reader.error(node.position, format!("{label} is one {syntax}; each stands alone in the list"));
+                reader.error(node.position, format!("expected {label} ({syntax}); use a separate list item for each"));
                 None
             }
         },
         YamlValue::Null | YamlValue::List(_) => {
-            reader.error(node.position, format!("{label} is {syntax}"));
+            reader.error(node.position, format!("expected {label} ({syntax})"));
             None
         }
     }
@@ -386,7 +388,10 @@ pub fn override_setting(playbook: &mut Playbook, key: &str, value: &str) -> Resu
             "cooldown" => playbook.limits.cooldown = reader.duration(&node, key)?,
             "for" => playbook.trigger.open_for = reader.duration(&node, key)?,
             "veto" => playbook.veto_window = parse_veto(&reader, &node)?,
-            _ => reader.error(node.position, format!("no figure {key}; there are {}", OVERRIDABLE_KEYS.join(", "))),
+            _ => reader.error(
+                node.position,
+                format!("unknown setting `{key}`; expected one of {}", OVERRIDABLE_KEYS.join(", ")),
+            ),
         }
         Some(())
     });
@@ -396,17 +401,18 @@ pub fn override_setting(playbook: &mut Playbook, key: &str, value: &str) -> Resu
 fn parse_steps(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> {
     let items = reader.list(node, "steps")?;
     if items.is_empty() {
-        reader.error(node.position, "steps is empty; a playbook has at least one".to_owned());
+        reader.error(node.position, "`steps` is empty; expected at least one step".to_owned());
     }
     if items.len() > MAX_STEPS {
-        reader.error(node.position, format!("{} steps are more than {MAX_STEPS}", items.len()));
+        reader.error(node.position, format!("too many steps ({}, maximum {MAX_STEPS})", items.len()));
         return None;
     }
     let steps: Vec<_> = items.iter().filter_map(|item| parse_step(reader, item)).collect();
     let mutating = steps.iter().filter(|step| step.class() > ActionClass::Harmless).count();
     if mutating > 1 {
         // A run's limits and its verification are about one action. A second action needs its own playbook.
-        reader.error(node.position, format!("{mutating} steps change something; a playbook has one of them at most"));
+        reader
+            .error(node.position, format!("{mutating} steps make changes; a playbook can have at most one such step"));
     }
     if steps.len() != items.len() {
         return None;
@@ -415,17 +421,17 @@ fn parse_steps(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> 
 }
 
 fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
-    let (name, position, args) = parse_named_item(reader, node, "a step", "action or action: details")?;
+    let (name, position, args) = parse_named_item(reader, node, "a step", "`ACTION` or `ACTION: ARGUMENTS`")?;
     let names = action::ACTION_SPECS.iter().map(|spec| spec.name);
     let spec = reader.keyword(position, name, "action", action::find_action_spec, names)?;
     match (&spec.syntax, args) {
         (ActionSyntax::NoArgs(action), None) => Some(action.clone()),
         (ActionSyntax::NoArgs(_), Some(args)) => {
-            reader.error(args.position, format!("action {name} takes no details"));
+            reader.error(args.position, format!("action `{name}` does not take arguments"));
             None
         }
         (ActionSyntax::WithDeadline(_), None) => {
-            reader.error(position, format!("action {name} needs {{ deadline: … }}"));
+            reader.error(position, format!("action `{name}` requires `{{ deadline: … }}`"));
             None
         }
         (ActionSyntax::WithDeadline(make), Some(args)) => {
@@ -433,7 +439,7 @@ fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
             Some(make(required_duration(reader, &map, "deadline")?.0))
         }
         (ActionSyntax::WithParameter(param), None) => {
-            reader.error(position, format!("action {name} needs {{ {}: …, deadline: … }}", param.key));
+            reader.error(position, format!("action `{name}` requires `{{ {}: …, deadline: … }}`", param.key));
             None
         }
         (ActionSyntax::WithParameter(param), Some(args)) => {
@@ -443,7 +449,7 @@ fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
                 reader.keyword(
                     node.position,
                     reader.text(node, param.key)?,
-                    param.key,
+                    &format!("`{}` value", param.key),
                     find,
                     param.allowed_values.iter().copied(),
                 )
@@ -465,7 +471,7 @@ fn parse_verify(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(Verificatio
     {
         reader.error(
             position,
-            format!("within {} is shorter than {}", HumanDuration(within), HumanDuration(MIN_VERIFY_TIMEOUT)),
+            format!("`within` ({}) must be at least {}", HumanDuration(within), HumanDuration(MIN_VERIFY_TIMEOUT)),
         );
     }
     let (within, position) = within?;

@@ -22,28 +22,29 @@ pub fn playbook_schema() -> Value {
         .collect();
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
-        "title": "A playbook of defib",
-        "description": "One recovery: when it applies, what it requires, what it does, how its success is known.",
+        "title": "defib playbook",
+        "description": "A repair procedure with its trigger, requirements, steps and verification.",
         "$defs": {
-            "name": string_schema(NAME_PATTERN, "1 to 63 of a-z, 0-9, '.' and '-'"),
-            "duration": string_schema(DURATION_PATTERN, "such as 20s, 5m or 1h 30m; at least 1ms, at most 30 days"),
-            "limit": string_schema(LIMIT_PATTERN, "a count per time, such as 2 per 1h"),
-            "finding": { "enum": findings, "description": "docs/reference/findings.md tells what each means" },
+            "name": string_schema(NAME_PATTERN, "1 to 63 characters from a-z, 0-9, '.' and '-'"),
+            "duration": string_schema(DURATION_PATTERN, "a duration from 1ms to 30 days, such as 20s, 5m or 1h 30m"),
+            "limit": string_schema(LIMIT_PATTERN, "a rate limit, such as 2 per 1h"),
+            "finding": { "enum": findings, "description": "the name of a finding (see docs/reference/findings.md)" },
         },
         "type": "object",
         "additionalProperties": false,
         "required": required,
         "properties": {
-            "name": { "$ref": "#/$defs/name", "description": "unique; one of a shipped playbook replaces that" },
+            "name": { "$ref": "#/$defs/name", "description": "a unique name. A custom playbook replaces a built-in \
+                playbook of the same name" },
             "when": {
-                "description": "the finding that calls for it, and for how long it must have been open",
+                "description": "the finding that triggers the playbook, and how long it must have been open",
                 "type": "object",
                 "additionalProperties": false,
                 "required": ["finding", "for"],
                 "properties": { "finding": { "$ref": "#/$defs/finding" }, "for": { "$ref": "#/$defs/duration" } },
             },
             "require": {
-                "description": "what must hold besides the guards, which hold always",
+                "description": "checks that must pass in addition to the built-in safety checks",
                 "type": "array",
                 "maxItems": MAX_REQUIREMENTS,
                 "items": { "anyOf": REQUIREMENTS.iter().map(|check| requirement_schema(check)).collect::<Vec<_>>() },
@@ -52,13 +53,13 @@ pub fn playbook_schema() -> Value {
             "veto": {
                 "$ref": "#/$defs/duration",
                 "description": format!(
-                    "a run that nobody asked for is announced, and may be paused, for so long; {}s where a step is \
-                     disruptive, else none",
+                    "how long an automatic run is announced before it starts, so that an operator can pause it. \
+                     Default: {}s if a step is disruptive, otherwise no delay",
                     DEFAULT_VETO.as_secs()
                 ),
             },
             "steps": {
-                "description": "what it does, in order; one of them at most changes something",
+                "description": "the steps to run, in order. At most one step may make changes",
                 "type": "array",
                 "minItems": 1,
                 "maxItems": MAX_STEPS,
@@ -67,16 +68,20 @@ pub fn playbook_schema() -> Value {
             "verify": verify_schema(),
             "on-failure": {
                 "$ref": "#/$defs/name",
-                "description": "notify, or the playbook that follows when the verification fails: the next level of the escalation",
+                "description": "the playbook to escalate to if verification fails, or notify",
             },
-            (RENAMED_KEY.0): { "$ref": "#/$defs/name", "deprecated": true, "description": "the old name of on-failure" },
+            (RENAMED_KEY.0): {
+                "$ref": "#/$defs/name",
+                "deprecated": true,
+                "description": "deprecated alias for on-failure",
+            },
         },
     })
 }
 
 fn limits_schema() -> Value {
     json!({
-        "description": "how often it may run; every limit is a sliding window over what the journal holds",
+        "description": "rate limits for the playbook. Each limit is a sliding window over the runs in the journal",
         "type": "object",
         "additionalProperties": false,
         "required": ["per-node", "per-cluster", "cooldown"],
@@ -85,7 +90,8 @@ fn limits_schema() -> Value {
             "per-cluster": { "$ref": "#/$defs/limit" },
             "cooldown": {
                 "$ref": "#/$defs/duration",
-                "description": "after a run of any playbook on the node; not shorter than verify's within and steady-for",
+                "description": "the time to wait after any playbook ran on the node. Must be at least verify.within \
+                    plus verify.steady-for",
             },
         },
     })
@@ -93,13 +99,13 @@ fn limits_schema() -> Value {
 
 fn verify_schema() -> Value {
     json!({
-        "description": "how its success is known, by what is observed after its last step ended",
+        "description": "how defib verifies the repair, from observations after the last step",
         "type": "object",
         "additionalProperties": false,
         "required": ["cleared", "within", "steady-for"],
         "properties": {
             "cleared": {
-                "description": "a finding that must be gone, or a list of them",
+                "description": "the finding, or list of findings, that must be resolved",
                 "anyOf": [
                     { "$ref": "#/$defs/finding" },
                     {
@@ -111,7 +117,7 @@ fn verify_schema() -> Value {
                 ],
             },
             "within": { "$ref": "#/$defs/duration" },
-            "steady-for": { "$ref": "#/$defs/duration", "description": "counted after it cleared" },
+            "steady-for": { "$ref": "#/$defs/duration", "description": "how long the findings must stay resolved" },
         },
     })
 }
@@ -138,7 +144,7 @@ fn step_schema(spec: &ActionSpec) -> Value {
 
 /// Returns the schema of a step with a deadline and an optional second key.
 fn timed_step_schema(spec: &ActionSpec, param: Option<&ActionParameter>) -> Value {
-    let deadline = json!({ "$ref": "#/$defs/duration", "description": "how long the call may take" });
+    let deadline = json!({ "$ref": "#/$defs/duration", "description": "the timeout for the action" });
     let mut required: Vec<&str> = Vec::new();
     let mut properties: BTreeMap<&str, Value> = BTreeMap::new();
     if let Some(param) = param {

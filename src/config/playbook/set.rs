@@ -28,7 +28,11 @@ pub(super) fn lint_set(
         let Some(on_failure) = &source.playbook.on_failure else { continue };
         let Some(next) = find_source(on_failure) else {
             let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).chain([NOTIFY]).collect();
-            let text = format!("on-failure {} {}", quote_value(on_failure), unknown_value_message(on_failure, &names));
+            let text = format!(
+                "unknown playbook {} in `on-failure`; {}",
+                quote_value(on_failure),
+                unknown_value_message(on_failure, &names)
+            );
             if all_parsed {
                 report(source, source.on_failure_position, text);
             }
@@ -41,7 +45,7 @@ pub(super) fn lint_set(
     for (index, source) in sources.iter().enumerate() {
         let chain = escalation_chain(playbooks(), &source.playbook);
         if chain.len() > 1 && chain.first() == chain.last() {
-            report(source, source.on_failure_position, format!("an escalation in a circle: {}", chain.join(" → ")));
+            report(source, source.on_failure_position, format!("`on-failure` forms a cycle ({})", chain.join(" → ")));
             continue;
         }
         let conflicting = sources.iter().take(index).find(|candidate| {
@@ -51,8 +55,8 @@ pub(super) fn lint_set(
             let name = &source.playbook.name;
             let other_name = &conflicting.playbook.name;
             let text = format!(
-                "{name} and {other_name} both answer {}, and nothing says which comes first; make one the other's `on-failure`, or \
-                 name this one {other_name} to replace it",
+                "{name} and {other_name} both trigger on {} with no defined order; make one the `on-failure` of the \
+                 other, or rename this playbook to {other_name} to replace it",
                 source.playbook.trigger.finding.name
             );
             report(source, source.when_position, text);
@@ -79,14 +83,17 @@ fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: 
 /// Returns an error if the next escalation level cannot or must not be reached.
 fn escalation_error(playbook: &Playbook, next: &Playbook) -> Option<String> {
     if next.is_manual_only() {
-        return Some(format!("an impossible escalation: {} erases, and only a person begins it", next.name));
+        return Some(format!(
+            "cannot escalate to {} because it erases data and must be started by an operator",
+            next.name
+        ));
     }
     let next_finding = next.trigger.finding.name;
     let unresolved: Vec<&str> = playbook.verify.cleared.iter().map(|rule| rule.name).collect();
     if !unresolved.contains(&next_finding) {
         let unresolved = unresolved.join(" or ");
         return Some(format!(
-            "an impossible escalation: where {} fails, {unresolved} is still open, and {} answers {next_finding}",
+            "invalid escalation; if {} fails, {unresolved} is still open, but {} triggers on {next_finding}",
             playbook.name, next.name
         ));
     }
@@ -94,7 +101,7 @@ fn escalation_error(playbook: &Playbook, next: &Playbook) -> Option<String> {
         return None;
     }
     Some(format!(
-        "an impossible escalation: {} is {}, {} only {}; the gentler comes first",
+        "cannot escalate from {} (class {}) to {} (class {}); the less disruptive playbook must run first",
         playbook.name,
         playbook.class(),
         next.name,

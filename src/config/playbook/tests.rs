@@ -27,6 +27,15 @@ fn with_replaced(from: &str, to: &str) -> String {
 }
 
 #[test]
+fn findings_verified_by_builtin_playbooks_have_outcome_wording() {
+    for playbook in load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap() {
+        for rule in &playbook.verify.cleared {
+            assert!(defib_engine::playbook::outcome::has_wording(rule), "{} verifies {}", playbook.name, rule.name);
+        }
+    }
+}
+
+#[test]
 fn parses_builtin_playbooks() {
     let playbooks = load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap();
     assert_eq!(playbooks.len(), BUILTIN_PLAYBOOKS.len());
@@ -113,7 +122,8 @@ fn reports_individual_errors() {
         ),
         (
             with_replaced("within: 180s", "within: 36s"),
-            "within 36s is shorter than 43s: restart-service kubelet takes 35s to work, and apiserver-down 8s to be seen gone",
+            "within 36s is shorter than 43s: restart-service kubelet takes 35s to work, and apiserver-down 8s to be \
+             seen gone",
         ),
         (with_replaced("2 per 1h", "5 per 1h"), "per-node allows 5 runs, per-cluster only 4"),
         (with_replaced("2 per 1h", "-1 per 1h"), "per-node \"-1 per 1h\" is not a count per time"),

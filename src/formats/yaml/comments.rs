@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::reader::quote_key;
 use super::{YamlNode, YamlReader, YamlValue, parse};
 
 /// A warning for each key that has no value and is followed by `#text`. With a space after `#`, it is a real comment.
@@ -26,8 +27,8 @@ fn collect_warnings(node: &YamlNode, lines: &[&str], warnings: &mut Vec<String>)
                 let text = lines.get(line - 1).copied().unwrap_or_default();
                 if matches!(entry.value.value, YamlValue::Null) && has_comment_as_value(text, entry.position.column) {
                     warnings.push(format!(
-                        "the key {key:?} on line {line} has no value, because # begins a comment. Put the value in \
-                         quotes"
+                        "key {} on line {line} has no value because # starts a comment. Put the value in quotes",
+                        quote_key(key)
                     ));
                 }
                 collect_warnings(&entry.value, lines, warnings);

@@ -38,11 +38,11 @@ impl YamlError {
         let message = match find_invisible(line) {
             _ if file::is_sops_encrypted(line) => format!("{message}; {}", file::DECRYPT_HINT),
             Some((column, '\u{a0}')) => {
-                format!("{message}; column {column} has a no-break space: type an ordinary one")
+                format!("{message} (column {column} contains a non-breaking space; replace it with a regular space)")
             }
             Some((column, character)) => {
                 format!(
-                    "{message}; column {column} has the invisible character U+{:04X}: remove it",
+                    "{message} (column {column} contains the invisible character U+{:04X}; remove it)",
                     u32::from(character)
                 )
             }

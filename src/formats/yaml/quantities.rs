@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use defib_engine::safety::limit::RateLimit;
 
-use super::reader::{YamlReader, quote_value};
+use super::reader::{YamlReader, quote_label};
 use super::tree::{SourcePosition, YamlNode};
 
 /// The longest duration that is accepted.
@@ -29,11 +29,11 @@ impl YamlReader<'_> {
     /// Parses a duration of at least a millisecond, which is the engine's smallest unit.
     pub fn parse_duration(&self, position: SourcePosition, text: &str, label: &str) -> Option<Duration> {
         let Ok(duration) = humantime::parse_duration(text) else {
-            self.error(position, format!("{label} {} is not a duration such as 20s, 5m or 1h 30m", quote_value(text)));
+            self.invalid_value(position, text, label, "a duration such as 20s, 5m or 1h 30m");
             return None;
         };
         if duration.as_millis() == 0 || duration > MAX_DURATION {
-            self.error(position, format!("{label} {} is not between 1ms and 30 days", quote_value(text)));
+            self.invalid_value(position, text, label, "a duration from 1ms to 30 days");
             return None;
         }
         Some(duration)
@@ -44,11 +44,14 @@ impl YamlReader<'_> {
         let text = self.text(node, label)?;
         let parts = text.split_once(" per ").and_then(|(count, window)| Some((count.trim().parse().ok()?, window)));
         let Some((count, window)) = parts else {
-            self.error(node.position, format!("{label} {text:?} is not a count per time, such as 2 per 1h"));
+            self.invalid_value(node.position, text, label, "a rate limit such as 2 per 1h");
             return None;
         };
         if !(1..=MAX_COUNT).contains(&count) {
-            self.error(node.position, format!("{label} {count} is not from 1 to {MAX_COUNT}"));
+            self.error(
+                node.position,
+                format!("invalid count {count} for {}; expected 1 to {MAX_COUNT}", quote_label(label)),
+            );
             return None;
         }
         Some(RateLimit { count, window: self.parse_duration(node.position, window, label)? })

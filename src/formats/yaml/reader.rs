@@ -36,7 +36,6 @@ type SeenKeys = std::collections::BTreeMap<&'static str, [std::collections::BTre
 #[derive(Clone, Copy, Debug)]
 pub struct YamlMap<'n> {
     position: SourcePosition,
-    label: &'static str,
     entries: &'n [YamlEntry],
 }
 
@@ -77,6 +76,12 @@ impl<'a> YamlReader<'a> {
         }
     }
 
+    /// Reports that `text` is not a valid value for `label`. `expected` describes the valid values: `an address`.
+    pub(super) fn invalid_value(&self, position: SourcePosition, text: &str, label: &str, expected: &str) {
+        let value = quote_value(text);
+        self.error(position, format!("invalid value {value} for {}; expected {expected}", quote_label(label)));
+    }
+
     /// Adds a file-level error.
     pub fn file_error(&self, message: String) {
         self.errors.borrow_mut().push(YamlError::for_file(self.file, message));
@@ -93,11 +98,11 @@ impl<'a> YamlReader<'a> {
             _ => {
                 errors.sort_by_key(|error| (error.line, error.column));
                 if self.omitted.get() > 0 {
-                    let text = format!("{} further problems are not shown", self.omitted.get());
+                    let text = format!("too many errors; {} more not shown", self.omitted.get());
                     errors.push(YamlError::for_file(self.file, text));
                 }
                 if errors.is_empty() {
-                    errors.push(YamlError::for_file(self.file, "cannot be understood".to_owned()));
+                    errors.push(YamlError::for_file(self.file, "cannot parse the file".to_owned()));
                 }
                 Err(YamlErrors(errors))
             }
@@ -107,16 +112,21 @@ impl<'a> YamlReader<'a> {
     /// Reads a map with only these keys. `label` names the map in messages: `a node`.
     pub fn map<'n>(&self, node: &'n YamlNode, label: &'static str, keys: &[&'static str]) -> Option<YamlMap<'n>> {
         let YamlValue::Map(entries) = &node.value else {
-            self.error(node.position, format!("{label} is a map of {}", keys.join(", ")));
+            self.error(
+                node.position,
+                format!("expected a map for {}; valid keys are {}", quote_label(label), keys.join(", ")),
+            );
             return None;
         };
         for entry in entries.iter().filter(|entry| !keys.contains(&entry.key.as_str())) {
-            let mut hint = String::new();
-            if let Some(key) = closest_match(&entry.key, keys.iter().copied()) {
-                hint = format!("; did you mean {key:?}");
+            let unknown = quote_key(&entry.key);
+            let message = if let Some(key) = closest_match(&entry.key, keys.iter().copied()) {
                 self.misspelled.borrow_mut().insert((node.position, key));
-            }
-            self.error(entry.position, format!("{label} has no key {}{hint}", quote_value(&entry.key)));
+                format!("unknown key {unknown}; did you mean `{key}`?")
+            } else {
+                format!("unknown key {unknown} in {}", quote_label(label))
+            };
+            self.error(entry.position, message);
         }
         #[cfg(feature = "seen-keys")]
         {
@@ -125,13 +135,13 @@ impl<'a> YamlReader<'a> {
             known.extend(keys.iter().map(|key| (*key).to_owned()));
             written.extend(entries.iter().map(|entry| entry.key.clone()));
         }
-        Some(YamlMap { position: node.position, label, entries })
+        Some(YamlMap { position: node.position, entries })
     }
 
     /// Reads a map with any keys. Unknown keys are not reported.
     pub fn entries<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlEntry]> {
         let YamlValue::Map(entries) = &node.value else {
-            self.error(node.position, format!("{label} is a map"));
+            self.error(node.position, format!("expected a map for {}", quote_label(label)));
             return None;
         };
         Some(entries)
@@ -143,7 +153,7 @@ impl<'a> YamlReader<'a> {
         if node.is_none() && !self.misspelled.borrow().contains(&(map.position, key)) {
             let position =
                 map.entries.iter().find(|entry| entry.key == key).map_or(map.position, |entry| entry.position);
-            self.error(position, format!("{} lacks the key {key:?}", map.label));
+            self.error(position, format!("missing required key `{key}`"));
         }
         node
     }
@@ -151,7 +161,7 @@ impl<'a> YamlReader<'a> {
     /// Reads a list.
     pub fn list<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlNode]> {
         let YamlValue::List(items) = &node.value else {
-            self.error(node.position, format!("{label} is a list"));
+            self.error(node.position, format!("expected a list for {}", quote_label(label)));
             return None;
         };
         Some(items)
@@ -169,7 +179,7 @@ impl<'a> YamlReader<'a> {
     /// Returns whether `entries` is at most `max`, and reports an error otherwise.
     pub fn check_max_len(&self, node: &YamlNode, label: &str, entries: usize, max: usize) -> bool {
         if entries > max {
-            self.error(node.position, format!("{label} has {entries} entries, and {max} are the most"));
+            self.error(node.position, format!("too many entries in {} ({entries}, maximum {max})", quote_label(label)));
         }
         entries <= max
     }
@@ -177,9 +187,9 @@ impl<'a> YamlReader<'a> {
     /// Reads an integer from 1 to `max`.
     pub fn count(&self, node: &YamlNode, label: &str, max: usize) -> Option<usize> {
         let expected = format!("a number from 1 to {max}");
-        let number = self.parse(node, label, &expected)?;
+        let number: usize = self.parse(node, label, &expected)?;
         if !(1..=max).contains(&number) {
-            self.error(node.position, format!("{label} {number} is not {expected}"));
+            self.invalid_value(node.position, &number.to_string(), label, &expected);
             return None;
         }
         Some(number)
@@ -190,7 +200,7 @@ impl<'a> YamlReader<'a> {
         match &node.value {
             YamlValue::Scalar(text) if !text.trim().is_empty() => Some(text),
             _ => {
-                self.error(node.position, format!("{label} is text"));
+                self.error(node.position, format!("expected a non-empty string for {}", quote_label(label)));
                 None
             }
         }
@@ -201,7 +211,7 @@ impl<'a> YamlReader<'a> {
         let text = self.text(node, label)?;
         let parsed = text.parse().ok();
         if parsed.is_none() {
-            self.error(node.position, format!("{label} {} is not {expected}", quote_value(text)));
+            self.invalid_value(node.position, text, label, expected);
         }
         parsed
     }
@@ -217,8 +227,8 @@ impl<'a> YamlReader<'a> {
     ) -> Option<T> {
         let found = find(text);
         if found.is_none() {
-            let reason = unknown_value_message(text, &keywords.collect::<Vec<_>>());
-            self.error(position, format!("{label} {} {reason}", quote_value(text)));
+            let hint = unknown_value_message(text, &keywords.collect::<Vec<_>>());
+            self.error(position, format!("unknown {label} {}; {hint}", quote_value(text)));
         }
         found
     }
@@ -228,7 +238,7 @@ impl<'a> YamlReader<'a> {
         let text = self.text(node, label)?;
         let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '-');
         if text.len() > 63 || !text.chars().all(is_allowed) {
-            self.error(node.position, format!("{label} {} is not 1 to 63 of a-z, 0-9, '.' and '-'", quote_value(text)));
+            self.invalid_value(node.position, text, label, "1 to 63 characters from a-z, 0-9, '.' and '-'");
             return None;
         }
         Some(text.to_owned())
@@ -239,12 +249,25 @@ impl<'a> YamlReader<'a> {
         let mut seen = std::collections::BTreeMap::new();
         for (item, position) in items {
             match seen.get(&item) {
-                Some(line) => self.error(position, format!("{label} {item} stands on line {line} already")),
+                Some(line) => self.error(position, format!("duplicate {label} {item} (first used on line {line})")),
                 None => {
                     seen.insert(item, position.line);
                 }
             }
         }
+    }
+}
+
+/// Formats a label for a message. A single word is a key and gets backticks; a phrase such as `a node` stays as it is.
+pub(super) fn quote_label(label: &str) -> String {
+    if label.contains(' ') { label.to_owned() } else { format!("`{label}`") }
+}
+
+/// Escapes and truncates a key from the file for a message, and puts it in backticks.
+pub(super) fn quote_key(key: &str) -> String {
+    match key.char_indices().nth(MAX_QUOTED_CHARS) {
+        Some((offset, _)) => format!("`{}`…", key[..offset].escape_debug()),
+        None => format!("`{}`", key.escape_debug()),
     }
 }
 

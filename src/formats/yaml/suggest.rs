@@ -3,9 +3,10 @@
 /// The maximum number of characters of a word that are compared.
 const MAX_CHARS: usize = 64;
 
-/// Returns `did you mean "…"` for the most similar of `candidates`; `None` if more than a third of its letters differ.
+/// Returns a "did you mean" question for the most similar of `candidates`; `None` if more than a third of its letters
+/// differ.
 pub fn did_you_mean<'w>(input: &str, candidates: impl IntoIterator<Item = &'w str>) -> Option<String> {
-    closest_match(input, candidates).map(|word| format!("did you mean {word:?}"))
+    closest_match(input, candidates).map(|word| format!("did you mean `{word}`?"))
 }
 
 /// Returns the most similar of `candidates`; `None` if more than a third of its letters differ.
@@ -23,12 +24,9 @@ pub fn suggest_or_list(input: &str, candidates: &[&str], list_prefix: &str) -> S
         .unwrap_or_else(|| format!("{list_prefix} {}", candidates.join(", ")))
 }
 
-/// Like [`suggest_or_list`], phrased as the end of a sentence about a word that is not among `candidates`.
+/// The hint that follows an error about a word that is not among `candidates`.
 pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
-    match did_you_mean(input, candidates.iter().copied()) {
-        Some(hint) => format!("does not exist; {hint}"),
-        None => format!("is not one of {}", candidates.join(", ")),
-    }
+    suggest_or_list(input, candidates, "expected one of")
 }
 
 /// How many letters must be inserted, removed, replaced, or swapped with their neighbour.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use granit_parser::{Event, Marker, Parser, ScalarStyle};
 
 use super::error::find_invisible;
-use super::reader::YamlReader;
+use super::reader::{YamlReader, quote_key};
 
 /// How deep lists and maps may be nested, in either style. The files need five levels.
 const MAX_DEPTH: usize = 16;
@@ -78,7 +78,7 @@ fn find_lone_cr(source: &str) -> Option<SourcePosition> {
 /// Parses the source of `reader`. `None` if it is not YAML. Every error is reported to `reader`.
 pub fn parse(reader: &YamlReader<'_>) -> Option<YamlNode> {
     if let Some(position) = find_lone_cr(reader.source()) {
-        reader.error(position, "a carriage return without a line feed; lines end with a line feed".to_owned());
+        reader.error(position, "found a carriage return without a line feed; use LF or CRLF line endings".to_owned());
         return None;
     }
     let options = granit_parser::options! { flow_nesting_limit: MAX_DEPTH, block_nesting_limit: MAX_DEPTH };
@@ -92,23 +92,25 @@ pub fn parse(reader: &YamlReader<'_>) -> Option<YamlNode> {
                 let tab = find_tab_indent(reader.source(), position.line);
                 let invisible = find_first_invisible(reader.source(), position.line);
                 match (tab, invisible) {
-                    (Some(tab), _) => reader.error(tab, "indented with a tab; YAML wants spaces".to_owned()),
+                    (Some(tab), _) => {
+                        reader.error(tab, "YAML does not allow tabs for indentation; use spaces".to_owned());
+                    }
                     // `YamlError::at` adds the character to the message.
-                    (None, Some(invisible)) => reader.error(invisible, "this is no YAML".to_owned()),
-                    (None, None) => reader.error(position, format!("this is no YAML: {}", error.info())),
+                    (None, Some(invisible)) => reader.error(invisible, "invalid YAML".to_owned()),
+                    (None, None) => reader.error(position, format!("invalid YAML: {}", error.info())),
                 }
                 return None;
             }
         };
         let position = marker_position(&span.start);
         if event.tag().is_some() || event.anchor_id().is_some() {
-            reader.error(position, "tags and anchors are not read here; write the value out".to_owned());
+            reader.error(position, "YAML tags and anchors are not supported; use a literal value".to_owned());
         }
         match event {
             Event::DocumentStart(..) => {
                 documents += 1;
                 if documents > 1 {
-                    reader.error(position, "a second document begins here; one file holds one".to_owned());
+                    reader.error(position, "multiple YAML documents in one file are not supported".to_owned());
                     return builder.root;
                 }
             }
@@ -121,14 +123,14 @@ pub fn parse(reader: &YamlReader<'_>) -> Option<YamlNode> {
             Event::MappingStart(..) => builder.stack.push(BuilderFrame::Map(position, MapFrame::default())),
             Event::SequenceEnd | Event::MappingEnd => builder.end_collection(),
             Event::Alias(_) => {
-                reader.error(position, "aliases are not read here; write the value out".to_owned());
+                reader.error(position, "YAML aliases are not supported; use a literal value".to_owned());
                 builder.push_value(position, YamlValue::Null);
             }
             _ => {}
         }
     }
     if builder.root.is_none() {
-        reader.file_error("is empty".to_owned());
+        reader.file_error("the YAML document is empty".to_owned());
     }
     builder.root
 }
@@ -201,7 +203,7 @@ impl MapFrame {
             let key = match node.value {
                 YamlValue::Scalar(text) => Some(text),
                 _ => {
-                    reader.error(node.position, "a key is text".to_owned());
+                    reader.error(node.position, "keys must be strings".to_owned());
                     None
                 }
             };
@@ -210,7 +212,7 @@ impl MapFrame {
         };
         let Some(key) = key else { return };
         if let Some(line) = self.key_lines.get(&key) {
-            reader.error(position, format!("key {key:?} stands on line {line} already"));
+            reader.error(position, format!("duplicate key {} (first used on line {line})", quote_key(&key)));
             return;
         }
         self.key_lines.insert(key.clone(), position.line);

@@ -16,14 +16,14 @@ pub struct CommandBody {
     /// The reason (pause).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Until when, Unix milliseconds (pause).
+    /// When the pause ends, Unix milliseconds (pause).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<i64>,
     /// The command applied to all clusters (pause). `None` if an older version did not record this, so it may have.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "all")]
     pub all_clusters: Option<bool>,
-    /// The run that it started (recover).
+    /// The run that the command started (recover).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
     /// The playbook (ack, recover).
@@ -40,7 +40,7 @@ pub struct CommandBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "pass_limits")]
     pub ignore_limits: Option<bool>,
-    /// The id of the machine's boot at that time.
+    /// The host's boot ID at that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "boot")]
     pub boot_id: Option<String>,
@@ -63,9 +63,9 @@ pub enum CommandKind {
     Ack,
     /// A run was started.
     Recover,
-    /// A value that this version does not know.
+    /// A value that this version does not recognize.
     #[serde(untagged)]
-    #[schemars(title = "of a later version")]
+    #[schemars(title = "from a newer version")]
     Other(String),
 }
 

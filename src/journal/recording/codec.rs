@@ -49,7 +49,7 @@ pub(crate) trait RecordingCodec: Sized {
 
 /// Decodes one field of an object. A missing field gets the type's default for that case, or is decoded from null.
 pub(crate) fn decode_field<T: RecordingCodec>(value: &Value, name: &str) -> Result<T, DecodeError> {
-    let Value::Object(map) = value else { return Err(DecodeError::new("not an object")) };
+    let Value::Object(map) = value else { return Err(DecodeError::new("expected an object")) };
     let decoded = match map.get(name) {
         None => match T::default_if_absent() {
             Some(default) => Ok(default),
@@ -76,7 +76,7 @@ pub(crate) fn split_variant(value: &Value) -> Result<(&str, &Value), DecodeError
         Value::Object(map) if map.len() == 1 => {
             map.iter().next().map(|(name, body)| (name.as_str(), body)).ok_or_else(|| DecodeError::new("empty"))
         }
-        _ => Err(DecodeError::new("neither a word nor a word with its fields")),
+        _ => Err(DecodeError::new("expected a string or an object with a single key")),
     }
 }
 
@@ -132,7 +132,7 @@ macro_rules! variants {
                     $($tag => Ok($type::$variant
                         $(($(decode_field(body, $item_key)?),*))?
                         $({$($field: decode_field(body, $key)?),*})?),)*
-                    other => Err(DecodeError::new(format!("{other:?} is no {}", stringify!($type)))),
+                    other => Err(DecodeError::new(format!("unknown variant {other:?} of {}", stringify!($type)))),
                 }
             }
 
@@ -152,7 +152,7 @@ impl RecordingCodec for bool {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        value.as_bool().ok_or_else(|| DecodeError::new("neither true nor false"))
+        value.as_bool().ok_or_else(|| DecodeError::new("expected a boolean"))
     }
 }
 
@@ -162,7 +162,7 @@ impl RecordingCodec for String {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        value.as_str().map(str::to_owned).ok_or_else(|| DecodeError::new("not a text"))
+        value.as_str().map(str::to_owned).ok_or_else(|| DecodeError::new("expected a string"))
     }
 }
 
@@ -172,7 +172,7 @@ impl RecordingCodec for u64 {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        value.as_u64().ok_or_else(|| DecodeError::new("not a whole number from 0"))
+        value.as_u64().ok_or_else(|| DecodeError::new("expected a non-negative integer"))
     }
 }
 
@@ -182,7 +182,7 @@ impl RecordingCodec for i64 {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        value.as_i64().ok_or_else(|| DecodeError::new("not a whole number"))
+        value.as_i64().ok_or_else(|| DecodeError::new("expected an integer"))
     }
 }
 
@@ -195,7 +195,7 @@ macro_rules! narrow {
             }
 
             fn decode(value: &Value) -> Result<Self, DecodeError> {
-                $type::try_from($wide::decode(value)?).map_err(|_| DecodeError::new("too large"))
+                $type::try_from($wide::decode(value)?).map_err(|_| DecodeError::new("number out of range"))
             }
         }
     )*};
@@ -209,7 +209,7 @@ impl RecordingCodec for usize {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        usize::try_from(u64::decode(value)?).map_err(|_| DecodeError::new("too large"))
+        usize::try_from(u64::decode(value)?).map_err(|_| DecodeError::new("number out of range"))
     }
 }
 
@@ -219,8 +219,8 @@ impl RecordingCodec for f64 {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        let text = value.as_str().ok_or_else(|| DecodeError::new("not a figure"))?;
-        text.parse().map_err(|_| DecodeError::new(format!("{text:?} is not a figure")))
+        let text = value.as_str().ok_or_else(|| DecodeError::new("expected a number as a string"))?;
+        text.parse().map_err(|_| DecodeError::new(format!("invalid number {text:?}")))
     }
 }
 
@@ -288,7 +288,7 @@ impl<T: RecordingCodec> RecordingCodec for Vec<T> {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        let list = value.as_array().ok_or_else(|| DecodeError::new("not a list"))?;
+        let list = value.as_array().ok_or_else(|| DecodeError::new("expected a list"))?;
         let decode_item =
             |(index, value)| T::decode(value).map_err(|error: DecodeError| error.in_field(format!("[{index}]")));
         list.iter().enumerate().map(decode_item).collect()
@@ -319,7 +319,7 @@ impl<T: RecordingCodec> RecordingCodec for BTreeMap<String, T> {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        let map = value.as_object().ok_or_else(|| DecodeError::new("not an object"))?;
+        let map = value.as_object().ok_or_else(|| DecodeError::new("expected an object"))?;
         let decode_item = |(name, value): (&String, &Value)| match T::decode(value) {
             Ok(value) => Ok((name.clone(), value)),
             Err(error) => Err(error.in_field(name)),
@@ -336,7 +336,7 @@ impl<A: RecordingCodec, B: RecordingCodec> RecordingCodec for (A, B) {
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         match value.as_array().map(Vec::as_slice) {
             Some([first, second]) => Ok((A::decode(first)?, B::decode(second)?)),
-            _ => Err(DecodeError::new("not a pair")),
+            _ => Err(DecodeError::new("expected a list of two items")),
         }
     }
 }
@@ -359,6 +359,6 @@ impl RecordingCodec for [bool; 7] {
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         let days: Vec<bool> = Vec::decode(value)?;
-        days.try_into().map_err(|_| DecodeError::new("not seven days"))
+        days.try_into().map_err(|_| DecodeError::new("expected a list of seven days"))
     }
 }

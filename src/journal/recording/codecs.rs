@@ -54,7 +54,7 @@ impl RecordingCodec for RunEffect {
         };
         let effects = [RunEffect::Unverified, RunEffect::Ended, RunEffect::Ineffective, RunEffect::Recurred];
         let found = effects.into_iter().find(|effect| effect.encode() == name);
-        found.ok_or_else(|| DecodeError::new(format!("{name:?} is no Effect")))
+        found.ok_or_else(|| DecodeError::new(format!("unknown effect {name:?}")))
     }
 }
 
@@ -75,10 +75,10 @@ impl RecordingCodec for DisruptionLimits {
         }
         let limit = |key: &str| match value.get(key).and_then(Value::as_array).map(Vec::as_slice) {
             Some([count, window]) => {
-                let count = u32::try_from(u64::decode(count)?).map_err(|_| DecodeError::new("too many"))?;
+                let count = u32::try_from(u64::decode(count)?).map_err(|_| DecodeError::new("count out of range"))?;
                 Ok(RateLimit { count, window: Duration::decode(window)? })
             }
-            _ => Err(DecodeError::new(format!("{key}: no count and window"))),
+            _ => Err(DecodeError::new(format!("expected a count and a window for `{key}`"))),
         };
         Ok(DisruptionLimits { per_node: limit("per_node")?, per_fleet: limit("per_fleet")? })
     }
@@ -96,17 +96,17 @@ impl RecordingCodec for ThresholdOverrides {
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         let mut thresholds = ThresholdOverrides::default();
         let Value::Array(entries) = value else {
-            return if value.is_null() { Ok(thresholds) } else { Err(DecodeError::new("not a list")) };
+            return if value.is_null() { Ok(thresholds) } else { Err(DecodeError::new("expected a list")) };
         };
         for entry in entries {
             let [Value::String(finding), Value::String(name), value] = entry.as_array().map_or(&[][..], Vec::as_slice)
             else {
-                return Err(DecodeError::new("neither a finding, a name nor a figure"));
+                return Err(DecodeError::new("expected a finding, a threshold name and a value"));
             };
-            let rule = diagnosis::find_rule(finding)
-                .ok_or_else(|| DecodeError::new(format!("there is no finding {finding}")))?;
+            let rule =
+                diagnosis::find_rule(finding).ok_or_else(|| DecodeError::new(format!("unknown finding {finding}")))?;
             let value = f64::decode(value)?;
-            let time = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("no time"));
+            let time = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("invalid duration"));
             let known = rule.thresholds.iter().find(|known| known.name == name);
             let timing = thresholds.timing(rule.name, rule.timing);
             match (known, name.as_str()) {
@@ -115,7 +115,7 @@ impl RecordingCodec for ThresholdOverrides {
                 (None, CLOSES_AFTER) => {
                     thresholds.set_timing(rule.name, DebounceTiming { close_after: time?, ..timing })
                 }
-                (None, _) => return Err(DecodeError::new(format!("{finding} has no {name}"))),
+                (None, _) => return Err(DecodeError::new(format!("finding {finding} has no threshold {name}"))),
             }
         }
         Ok(thresholds)
@@ -133,8 +133,7 @@ impl RecordingCodec for FindingKey {
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         let rule: String = decode_field(value, "rule")?;
         let node: Option<String> = decode_field(value, "node")?;
-        let rule =
-            diagnosis::find_rule(&rule).ok_or_else(|| DecodeError::new(format!("there is no finding {rule}")))?;
+        let rule = diagnosis::find_rule(&rule).ok_or_else(|| DecodeError::new(format!("unknown finding {rule}")))?;
         Ok(FindingKey { rule: rule.name, subject: node.map_or(FindingSubject::Cluster, FindingSubject::Node) })
     }
 }

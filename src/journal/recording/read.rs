@@ -47,9 +47,11 @@ impl Recording {
         let unreadable = |error| RecordingError::Unreadable(path.to_owned(), error);
         let first = match next_line(&mut source).map_err(unreadable)? {
             NextLine::Line(line) => line,
-            NextLine::Truncated(bytes) => return Err(not_a_recording(format!("{bytes} bytes and no line"))),
-            NextLine::TooLong => return Err(not_a_recording("its first line has no end".to_owned())),
-            NextLine::End => return Err(not_a_recording("it is empty".to_owned())),
+            NextLine::Truncated(bytes) => {
+                return Err(not_a_recording(format!("the first line is truncated at byte {bytes}")));
+            }
+            NextLine::TooLong => return Err(not_a_recording("the first line is too long".to_owned())),
+            NextLine::End => return Err(not_a_recording("the file is empty".to_owned())),
         };
         let mut head = parse_checked(&first).map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
         let format: u64 =
@@ -71,7 +73,7 @@ impl Recording {
                     let parsed = RecordingLine::parse(&line).map_err(|reason| damaged(number, reason))?;
                     last = last.map(|last| last.saturating_add(1));
                     if super::line_number(&line) != last {
-                        return Err(damaged(number, "a line is missing here, doubled or moved".to_owned()));
+                        return Err(damaged(number, "a line is missing, duplicated or out of order".to_owned()));
                     }
                     parsed
                 }
@@ -79,12 +81,16 @@ impl Recording {
                     recording.truncated_bytes = bytes;
                     break;
                 }
-                NextLine::TooLong => return Err(damaged(number, format!("longer than {MAX_LINE_BYTES} bytes"))),
+                NextLine::TooLong => {
+                    return Err(damaged(number, format!("the line is longer than {MAX_LINE_BYTES} bytes")));
+                }
                 NextLine::End => break,
             };
             match line {
-                _ if recording.end_reason.is_some() => return Err(damaged(number, "after the end".to_owned())),
-                RecordingLine::Header(_) => return Err(damaged(number, "a second header".to_owned())),
+                _ if recording.end_reason.is_some() => {
+                    return Err(damaged(number, "unexpected data after the end marker".to_owned()));
+                }
+                RecordingLine::Header(_) => return Err(damaged(number, "duplicate header".to_owned())),
                 RecordingLine::End(reason) => recording.end_reason = Some(reason),
                 other => recording.lines.push(other),
             }

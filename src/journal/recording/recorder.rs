@@ -117,7 +117,7 @@ impl FlightRecorder {
     ) {
         for (id, ring) in &mut self.rings {
             if ring.recording.take().is_some() {
-                self.writer.append(id, ring.end_line("the configuration was changed"));
+                self.writer.append(id, ring.end_line("the configuration changed"));
                 self.writer.end(id);
             }
             while !ring.lines.is_empty() {
@@ -146,7 +146,7 @@ impl FlightRecorder {
         model: bool,
     ) -> Option<FlightRecorder> {
         let writer = RecordingWriter::start(&journal.join(RECORDINGS_DIR));
-        let writer = writer.inspect_err(|error| tracing::warn!(%error, "no flight recorder")).ok()?;
+        let writer = writer.inspect_err(|error| tracing::warn!(%error, "cannot start the flight recorder")).ok()?;
         Some(FlightRecorder::new(settings, saved, now, model, writer))
     }
 
@@ -263,7 +263,7 @@ impl RingBuffer {
         if let Some(recording) = &mut self.recording {
             recording.bytes += buffered.bytes.len() as u64;
             if !writer.append(id, buffered.bytes.clone()) {
-                tracing::warn!(cluster = id, "the recording ends early: its disk is too slow");
+                tracing::warn!(cluster = id, "recording stopped early because the disk is too slow");
                 writer.end(id);
                 self.recording = None;
             }
@@ -336,7 +336,7 @@ impl RingBuffer {
         if writer.begin(id, file_name(id, incident, now), bytes) {
             self.recording = Some(ActiveRecording { since: now, quiet_since: None, bytes: length });
         } else {
-            tracing::warn!(cluster = id, incident, "no recording: the disk is too slow");
+            tracing::warn!(cluster = id, incident, "cannot start recording because the disk is too slow");
         }
     }
 
@@ -346,11 +346,11 @@ impl RingBuffer {
         recording.quiet_since = if self.incidents.is_empty() { recording.quiet_since.or(Some(now)) } else { None };
         let quiet = recording.quiet_since.is_some_and(|since| now.mono.since(since.mono) >= QUIET_PERIOD);
         let reason = if quiet {
-            "the cluster has been quiet for a minute"
+            "the cluster had no incident for one minute"
         } else if now.mono.since(recording.since.mono) >= MAX_RECORDING_DURATION {
-            "it has gone on for six hours"
+            "the six-hour time limit was reached"
         } else if recording.bytes >= MAX_FILE_BYTES / 2 {
-            "it is long enough"
+            "the size limit was reached"
         } else {
             return;
         };
@@ -364,7 +364,7 @@ impl Drop for FlightRecorder {
     /// Ends all recordings, because the process is exiting.
     fn drop(&mut self) {
         for (id, ring) in self.rings.iter().filter(|(_, ring)| ring.recording.is_some()) {
-            self.writer.append(id, ring.end_line("its defib was ended"));
+            self.writer.append(id, ring.end_line("defib was stopped"));
             self.writer.end(id);
         }
     }

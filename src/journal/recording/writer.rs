@@ -86,10 +86,10 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
             WriterCommand::Begin { cluster, name, bytes } => {
                 match begin_file(dir, &name, &bytes) {
                     Ok((path, file)) => {
-                        tracing::info!(cluster, file = %path.display(), "recording");
+                        tracing::info!(cluster, file = %path.display(), "recording started");
                         open.insert(cluster, (path, file));
                     }
-                    Err(error) => tracing::warn!(cluster, %error, "no recording: its file cannot be begun"),
+                    Err(error) => tracing::warn!(cluster, %error, "cannot create the recording file"),
                 }
                 continue;
             }
@@ -106,7 +106,7 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
         };
         if let Err(error) = result {
             // The recording can be replayed up to this point.
-            tracing::warn!(cluster, %error, "the recording ends early");
+            tracing::warn!(cluster, %error, "recording stopped early");
             open.remove(&cluster);
         }
     }

@@ -109,7 +109,7 @@ impl KubeletLogLine {
             let pod_event = pod_errors::parse_json_line(msg, &line);
             #[expect(
                 clippy::cast_possible_truncation,
-                reason = "a cast from a float saturates, and any time is as good"
+                reason = "a float cast saturates, and any timestamp is acceptable"
             )]
             return Some(KubeletLogLine {
                 at_ms: ts as i64,
@@ -369,7 +369,8 @@ mod tests {
         #[test]
         fn never_panics(text in "\\PC{0,200}", now: i64) {
             let _ = super::parse_kubelet_log(&text, now);
-            let _ = super::parse_kubelet_log(&format!("E1123 01:02:03.12{text}] back-off {text} restarting failed container=kube-apiserver"), now);
+            let _ = super::parse_kubelet_log(&format!("E1123 01:02:03.12{text}] back-off {text} restarting failed \
+                container=kube-apiserver"), now);
         }
     }
 }

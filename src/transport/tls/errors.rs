@@ -18,7 +18,7 @@ use crate::certificate;
 pub fn classify_tls_error(error: &Error) -> ProbeFailure {
     let text = match error {
         // One example is plain HTTP on the port.
-        Error::InvalidMessage(_) => return ProbeFailure::Malformed("not TLS".to_owned()),
+        Error::InvalidMessage(_) => return ProbeFailure::Malformed("the server did not respond with TLS".to_owned()),
         Error::InvalidCertificate(fault) => return classify_certificate_error(fault),
         Error::AlertReceived(alert) => {
             return ProbeFailure::Tls {
@@ -27,17 +27,17 @@ pub fn classify_tls_error(error: &Error) -> ProbeFailure {
             };
         }
         Error::PeerIncompatible(reason) => describe_incompatibility(reason).to_owned(),
-        Error::NoCertificatesPresented => "it shows no certificate".to_owned(),
-        Error::DecryptError => "what it sent was changed on the way".to_owned(),
-        Error::PeerSentOversizedRecord => "it sent more than TLS allows at once".to_owned(),
-        _ => "it does not keep to the rules of TLS".to_owned(),
+        Error::NoCertificatesPresented => "the server presented no certificate".to_owned(),
+        Error::DecryptError => "cannot decrypt the server's data (modified in transit)".to_owned(),
+        Error::PeerSentOversizedRecord => "the server sent an oversized TLS record".to_owned(),
+        _ => "the server violated the TLS protocol".to_owned(),
     };
     ProbeFailure::Tls { fault: TlsFault::Other, detail: sanitize_detail(&text) }
 }
 
 /// The certificate was issued by this CA, which defib does not trust.
 #[derive(Debug, thiserror::Error)]
-#[error("the CA {0} is unknown")]
+#[error("unknown CA {0}")]
 struct UnknownCaError(String);
 
 /// Adds the CA's name, which rustls omits, to an unknown-issuer error.
@@ -71,28 +71,31 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
     let to_unix_ms =
         |time: &UnixTime| i64::try_from(time.as_secs()).ok().and_then(|secs| secs.checked_mul(1_000)).map(UnixMs);
     let (fault, text) = match error {
-        CertificateError::ExpiredContext { not_after, .. } => {
-            (TlsFault::Expired(to_unix_ms(not_after)), format!("its certificate expired at {}", format_time(not_after)))
-        }
-        CertificateError::Expired => (TlsFault::Expired(None), "its certificate expired".to_owned()),
+        CertificateError::ExpiredContext { not_after, .. } => (
+            TlsFault::Expired(to_unix_ms(not_after)),
+            format!("the server certificate expired at {}", format_time(not_after)),
+        ),
+        CertificateError::Expired => (TlsFault::Expired(None), "the server certificate has expired".to_owned()),
         CertificateError::NotValidYetContext { not_before, .. } => (
             TlsFault::NotYetValid(to_unix_ms(not_before)),
-            format!("its certificate is not valid before {}", format_time(not_before)),
+            format!("the server certificate is not valid until {}", format_time(not_before)),
         ),
-        CertificateError::NotValidYet => (TlsFault::NotYetValid(None), "its certificate is not valid yet".to_owned()),
+        CertificateError::NotValidYet => {
+            (TlsFault::NotYetValid(None), "the server certificate is not yet valid".to_owned())
+        }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            (TlsFault::UnknownAuthority(String::new()), "its certificate comes from an unknown CA".to_owned())
+            (TlsFault::UnknownAuthority(String::new()), "the server certificate is signed by an unknown CA".to_owned())
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            (TlsFault::WrongName, "its certificate is for another address".to_owned())
+            (TlsFault::WrongName, "the server certificate is not valid for this address".to_owned())
         }
         CertificateError::Other(OtherError(error)) if error.is::<UnknownCaError>() => {
             let name = error.downcast_ref().map_or_else(String::new, |UnknownCaError(name)| name.clone());
-            let text = format!("its certificate comes from an unknown CA: {name}");
+            let text = format!("the server certificate is signed by unknown CA {name}");
             (TlsFault::UnknownAuthority(name), text)
         }
         CertificateError::Other(OtherError(error)) if error.is::<UnpinnedCertificateError>() => {
-            (TlsFault::Other, format!("its certificate is not listed; it has the fingerprint {error}"))
+            (TlsFault::Other, format!("the server certificate's fingerprint ({error}) is not in `fingerprints`"))
         }
         error => (TlsFault::Other, describe_other_certificate_error(error).to_owned()),
     };
@@ -102,18 +105,18 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
 fn describe_other_certificate_error(error: &CertificateError) -> &'static str {
     match error {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "its certificate is not a server's"
+            "the certificate is not valid for server authentication"
         }
-        CertificateError::Revoked => "its certificate is revoked",
+        CertificateError::Revoked => "the server certificate was revoked",
         CertificateError::BadEncoding | CertificateError::UnhandledCriticalExtension => {
-            "its certificate cannot be understood"
+            "cannot parse the server certificate"
         }
         // At present this means P-521 and DSA. rustls has the exact algorithm in a field that will be renamed.
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "its certificate is signed in a way that defib cannot check (P-521, for one)"
+            "the server certificate uses an unsupported signature algorithm (such as P-521)"
         }
-        _ => "its certificate was not accepted",
+        _ => "the server certificate failed verification",
     }
 }
 
@@ -122,24 +125,29 @@ fn describe_incompatibility(reason: &PeerIncompatible) -> &'static str {
         PeerIncompatible::ServerDoesNotSupportTls12Or13
         | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
         | PeerIncompatible::Tls12NotOffered
-        | PeerIncompatible::Tls12NotOfferedOrEnabled => "it speaks neither TLS 1.2 nor TLS 1.3",
-        PeerIncompatible::NoCertificateRequestSignatureSchemesInCommon => "it does not take a key of our kind",
-        _ => "it knows no way of encryption that we know",
+        | PeerIncompatible::Tls12NotOfferedOrEnabled => "the server does not support TLS 1.2 or TLS 1.3",
+        PeerIncompatible::NoCertificateRequestSignatureSchemesInCommon => {
+            "the server does not support the key type of defib's client certificate"
+        }
+        _ => "the server and defib have no cipher suite or TLS parameters in common",
     }
 }
 
 /// The alerts with which a server rejects the client certificate, and the meaning of each.
 const CLIENT_REJECTION_ALERTS: [(AlertDescription, &str); 9] = [
-    (AlertDescription::BadCertificate, "it does not accept our certificate"),
-    (AlertDescription::UnsupportedCertificate, "it does not accept a certificate of our kind: is it a client's?"),
-    (AlertDescription::CertificateRevoked, "our certificate is revoked"),
-    (AlertDescription::CertificateExpired, "our certificate has expired, by its clock"),
-    (AlertDescription::CertificateUnknown, "it does not accept our certificate"),
-    (AlertDescription::CertificateRequired, "it wants a client certificate"),
-    (AlertDescription::UnknownCA, "it does not know the CA of our certificate"),
-    (AlertDescription::AccessDenied, "it denies us access"),
+    (AlertDescription::BadCertificate, "the server rejected the client certificate"),
+    (
+        AlertDescription::UnsupportedCertificate,
+        "the server does not support this certificate type; check that it is a client certificate",
+    ),
+    (AlertDescription::CertificateRevoked, "the client certificate was revoked"),
+    (AlertDescription::CertificateExpired, "the client certificate has expired according to the server's clock"),
+    (AlertDescription::CertificateUnknown, "the server rejected the client certificate"),
+    (AlertDescription::CertificateRequired, "the server requires a client certificate"),
+    (AlertDescription::UnknownCA, "the server does not trust the client certificate's CA"),
+    (AlertDescription::AccessDenied, "the server denied access"),
     // The client's CA was recreated under its old name.
-    (AlertDescription::DecryptError, "our certificate is signed by another CA than its own"),
+    (AlertDescription::DecryptError, "the client certificate is not signed by the server's CA"),
 ];
 
 fn describe_alert(alert: AlertDescription) -> String {
@@ -148,13 +156,17 @@ fn describe_alert(alert: AlertDescription) -> String {
     }
     match alert {
         AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity => {
-            "it knows no way of encryption that we know".to_owned()
+            "the server and defib have no cipher suite or TLS parameters in common".to_owned()
         }
-        AlertDescription::ProtocolVersion => "it speaks neither TLS 1.2 nor TLS 1.3".to_owned(),
-        AlertDescription::UnrecognisedName => "it does not know the address by which we call it".to_owned(),
-        AlertDescription::NoApplicationProtocol => "it does not speak the protocol that we want behind TLS".to_owned(),
-        AlertDescription::InternalError => "it failed inside during the TLS handshake".to_owned(),
-        alert => format!("it ended TLS with the alert {}", u8::from(alert)),
+        AlertDescription::ProtocolVersion => "the server does not support TLS 1.2 or TLS 1.3".to_owned(),
+        AlertDescription::UnrecognisedName => {
+            "the server does not recognize the requested server name (SNI)".to_owned()
+        }
+        AlertDescription::NoApplicationProtocol => {
+            "the server does not support the requested application protocol (ALPN)".to_owned()
+        }
+        AlertDescription::InternalError => "the server reported an internal error during the TLS handshake".to_owned(),
+        alert => format!("the server closed the connection with TLS alert {}", u8::from(alert)),
     }
 }
 

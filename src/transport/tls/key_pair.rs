@@ -68,12 +68,13 @@ fn parse_key(block: PemBlock) -> Result<PrivateKeyDer<'static>, KeyPairError> {
         return Err(KeyPairError::Encrypted);
     }
     if block.label.starts_with("OPENSSH") {
-        return Err(KeyPairError::Unsupported("a key for SSH".to_owned()));
+        return Err(KeyPairError::Unsupported("an SSH key".to_owned()));
     }
     if block.label.starts_with("DSA") {
         return Err(KeyPairError::Unsupported("a DSA key".to_owned()));
     }
-    PrivateKeyDer::try_from(block.content).map_err(|_| KeyPairError::Unsupported("a key of no known form".to_owned()))
+    PrivateKeyDer::try_from(block.content)
+        .map_err(|_| KeyPairError::Unsupported("a key in an unknown format".to_owned()))
 }
 
 /// Names of algorithms and curves, by their object identifiers.
@@ -88,7 +89,7 @@ const KEY_TYPES: [(&str, &str); 12] = [
     ("1.3.101.110", "an X25519 key, which cannot sign"),
     ("1.2.840.10040.4.1", "a DSA key"),
     ("1.2.840.113549.1.1.10", "an RSA-PSS key"),
-    ("1.2.840.10045.2.1", "a key on a curve of its own"),
+    ("1.2.840.10045.2.1", "an EC key with a custom curve"),
     (RSA_OID, "an RSA key"),
 ];
 
@@ -108,10 +109,10 @@ fn describe_key(der: &[u8]) -> String {
         && let Some(modulus) = sequence_fields(inner_key).get(1).filter(|field| field.tag() == Tag::Integer)
     {
         let modulus = modulus.data.strip_prefix(&[0]).unwrap_or(modulus.data);
-        return format!("an RSA key of {} bits", modulus.len() * 8);
+        return format!("a {}-bit RSA key", modulus.len() * 8);
     }
     let known = identifiers.iter().rev().find_map(|oid| KEY_TYPES.iter().find(|(known, _)| known == oid));
-    known.map_or("a key of an unknown kind", |(_, name)| name).to_owned()
+    known.map_or("a key of an unknown type", |(_, name)| name).to_owned()
 }
 
 fn sequence_fields(der: &[u8]) -> Vec<Any<'_>> {

@@ -167,7 +167,10 @@ fn parse_source_context(reader: &YamlReader<'_>, root: &YamlNode, context_name: 
     let context = resolve_context(reader, root, context_name)?;
     let (cluster, settings) = context.cluster;
     let Some(server) = settings.get("server") else {
-        reader.error(settings.position, format!("the cluster {} has no server", yaml::quote_value(cluster)));
+        reader.error(
+            settings.position,
+            format!("cluster {} is missing required key `server`", yaml::quote_value(cluster)),
+        );
         return None;
     };
     Some(SourceContext {
@@ -186,15 +189,15 @@ fn direct_server_url(reader: &YamlReader<'_>, server: &YamlNode) -> Option<Strin
     let text = reader.text(server, "server")?.trim();
     let quoted = yaml::quote_value(text);
     let Some(rest) = text.strip_prefix("https://") else {
-        let text = format!("the server {quoted} is asked without TLS: an API server's address begins with https://");
+        let text = format!("server {quoted} does not use TLS; expected an https:// URL");
         reader.error(server.position, text);
         return None;
     };
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     if !path.is_empty() {
         let text = format!(
-            "the server {quoted} is not an API server's own address but a way through another program (Rancher, for one): \
-             take a kubeconfig that leads to {host} without a path, such as talosctl kubeconfig writes"
+            "server {quoted} points to a proxy (such as Rancher), not to an API server; use a kubeconfig that \
+             connects to {host} without a path, such as one from `talosctl kubeconfig`"
         );
         reader.error(server.position, text);
         return None;

@@ -14,7 +14,7 @@ use crate::client::nodes;
 /// Where Kubernetes keeps its nodes.
 const PREFIX: &str = "/registry/minions/";
 const UNREADABLE_MESSAGE: &str =
-    "the Node objects in etcd are encrypted or not protobuf, so defib needs the role to list nodes";
+    "the Node objects in etcd are encrypted or not protobuf, so defib needs RBAC permission to list nodes";
 
 // `k8s.io/api/core/v1`.
 

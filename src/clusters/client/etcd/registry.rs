@@ -15,7 +15,8 @@ const NAMESPACES_PREFIX: &str = "/registry/namespaces/";
 
 /// The error for an etcd without keys below the prefix.
 pub(super) fn missing_registry_error() -> ProbeError {
-    let text = "etcd has no keys below /registry: the cluster is new, or its API servers have another --etcd-prefix";
+    let text =
+        "etcd has no keys under /registry (the cluster is new, or its API servers use a different --etcd-prefix)";
     ProbeError::Unknown(UnknownCause::Unreadable(text.to_owned()))
 }
 

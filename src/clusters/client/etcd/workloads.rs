@@ -84,7 +84,7 @@ impl WorkloadTracker {
 
     async fn poll(&self, now: Instant, deadline: Instant) -> Result<NewWorkloads, ProbeError> {
         let WorkloadTrackerState { member_index, kinds } = &mut *self.state.lock().await;
-        let no_member = || ProbeError::Unknown(UnknownCause::LocalError("the cluster has no node".to_owned()));
+        let no_member = || ProbeError::Unknown(UnknownCause::LocalError("the cluster has no nodes".to_owned()));
         let member = self.members.get(*member_index).ok_or_else(no_member)?;
         let mut new = Vec::new();
         let mut failure = None;

@@ -21,7 +21,7 @@ const LISTED_CONTEXTS_MAX: usize = 8;
 
 /// The error message for a talosconfig without contexts.
 const NO_CONTEXT_MESSAGE: &str =
-    "it holds no context yet: name the talosconfig of your cluster, or fill this one (talosctl config merge FILE)";
+    "no contexts found; use your cluster's talosconfig, or add a context with `talosctl config merge FILE`";
 
 /// One context of a talosconfig, without its credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ fn select_context<'n>(
     root: &'n YamlNode,
     requested: Option<&'n str>,
 ) -> Option<(&'n str, &'n YamlNode, bool)> {
-    let contexts = match optional_value(reader, root, "a talosconfig", "contexts")? {
+    let contexts = match optional_value(reader, root, "the talosconfig", "contexts")? {
         Some(contexts) => reader.entries(contexts, "contexts")?,
         None => &[],
     };
@@ -96,26 +96,26 @@ fn select_context<'n>(
         reader.file_error(NO_CONTEXT_MESSAGE.to_owned());
         return None;
     }
-    let current = optional_value(reader, root, "a talosconfig", "context")?;
+    let current = optional_value(reader, root, "the talosconfig", "context")?;
     let requested = match (requested, current) {
         (Some(name), _) => Some(name),
-        (None, Some(current)) => Some(reader.text(current, "the context")?),
+        (None, Some(current)) => Some(reader.text(current, "context")?),
         (None, None) => None,
     };
     let names: Vec<String> =
         contexts.iter().map(|entry| entry.key.escape_debug().to_string()).take(LISTED_CONTEXTS_MAX).collect();
     let hint = format!(
-        "it has {}: name one of them as context, or name none to use the current one (talosctl config context {})",
+        "set `context` to one of {}, or omit it to use the current context (`talosctl config context {}`)",
         names.join(", "),
         names[0]
     );
     let Some(name) = requested else {
-        reader.error(root.position, format!("no context is the current one; {hint}"));
+        reader.error(root.position, format!("no current context is set; {hint}"));
         return None;
     };
     let Some(entry) = contexts.iter().find(|entry| entry.key == name) else {
         let position = current.map_or(root.position, |current| current.position);
-        reader.error(position, format!("there is no context {} in it; {hint}", yaml::quote_value(name)));
+        reader.error(position, format!("context {} not found; {hint}", yaml::quote_value(name)));
         return None;
     };
     Some((name, &entry.value, contexts.len() == 1))
@@ -128,9 +128,9 @@ fn require_certificate(reader: &YamlReader<'_>, name: &str, context: &YamlNode) 
         |key: &str| entries.iter().any(|entry| entry.key == key && !matches!(entry.value.value, YamlValue::Null));
     if has_key("auth") && !has_key("crt") {
         let text = format!(
-            "the context {} has no certificate: it logs in through Omni, as a person; \
-             `omnictl talosconfig --break-glass --cluster NAME --merge=false FILE` writes one that needs neither. \
-             Omni must allow that, and then marks the cluster as tainted",
+            "context {} has no client certificate because it uses an interactive Omni login. Generate a talosconfig \
+             that works without Omni: `omnictl talosconfig --break-glass --cluster NAME --merge=false FILE`. Omni \
+             must allow break-glass access, and will mark the cluster as tainted",
             yaml::quote_value(name)
         );
         reader.error(context.position, text);
@@ -164,13 +164,13 @@ fn string_values(context: &YamlNode, keys: &[&str]) -> Vec<String> {
 /// Decodes the base64-encoded PEM text under `key`.
 fn decode_pem(reader: &YamlReader<'_>, context: &YamlNode, key: &str) -> Option<Vec<u8>> {
     let Some(node) = optional_value(reader, context, "the context", key)? else {
-        reader.error(context.position, format!("the context needs a {key:?}"));
+        reader.error(context.position, format!("the context is missing required key `{key}`"));
         return None;
     };
     let encoded: String = reader.text(node, key)?.split_whitespace().collect();
     let bytes = STANDARD.decode(encoded).ok();
     if bytes.is_none() {
-        reader.error(node.position, format!("{key} is not base64"));
+        reader.error(node.position, format!("`{key}` is not valid base64"));
     }
     bytes
 }
@@ -204,7 +204,13 @@ mod tests {
     fn talosconfig_yaml(ca: &TestCa, certificate: &str, key: &str) -> String {
         let encode = |text: &str| STANDARD.encode(text);
         format!(
-            "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1]\n    later: [1]\n    ca: {}\n    crt: {}\n    key: {}\n",
+            "context: lab\ncontexts:\n  \
+             lab:\n    \
+             endpoints: [192.0.2.1]\n    \
+             later: [1]\n    \
+             ca: {}\n    \
+             crt: {}\n    \
+             key: {}\n",
             encode(&ca.pem),
             encode(certificate),
             encode(key)
@@ -289,7 +295,13 @@ mod tests {
                 "no context is the current one; it has new",
             ),
             (
-                "context: a\ncontexts:\n  a:\n    endpoints: [https://team.omni.example.org]\n    auth:\n      siderov1:\n        identity: kim@example.org\n    cluster: prod\n",
+                "context: a\ncontexts:\n  \
+                 a:\n    \
+                 endpoints: [https://team.omni.example.org]\n    \
+                 auth:\n      \
+                 siderov1:\n        \
+                 identity: kim@example.org\n    \
+                 cluster: prod\n",
                 "logs in through Omni, as a person; `omnictl talosconfig --break-glass",
             ),
         ];

@@ -31,7 +31,9 @@ impl TalosClient {
             return Ok(());
         }
         let version = sanitize_detail(&status.protocol_version);
-        let reason = format!("etcd {version:?} tells through Talos who is in it without asking its leader");
+        let reason = format!(
+            "cannot check quorum through Talos because etcd {version:?} lists its members without contacting the leader"
+        );
         Err(ProbeError::Unknown(UnknownCause::LocalError(reason)))
     }
 }

@@ -78,13 +78,13 @@ impl CosiResource for VolumeStatus {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResourceReadError {
     /// The machine answered, and has no such resource now.
-    #[error("Talos keeps no such resource: {0}")]
+    #[error("Talos resource not found: {0}")]
     Absent(String),
     /// defib's role may not read the resource, or this Talos version does not know its type. Both have the same code.
-    #[error("Talos does not let us read it: {0}")]
+    #[error("Talos denied access to the resource: {0}")]
     Denied(String),
     /// The server does not implement the COSI state API.
-    #[error("Talos offers no state to read: {0}")]
+    #[error("Talos does not support the resource API: {0}")]
     Unimplemented(String),
     /// There was no response, or it could not be decoded.
     #[error("{0}")]
@@ -172,7 +172,7 @@ pub(super) fn decode_response<R: CosiResource>(
 fn decode_spec<R: CosiResource>(spec: Option<Vec<u8>>) -> Result<R, ResourceReadError> {
     // A message with only default values is encoded as zero bytes, but it still exists.
     let Some(spec) = spec else {
-        return Err(ResourceReadError::Probe(ProbeFailure::Protocol(format!("{} without content", R::TYPE)).into()));
+        return Err(ResourceReadError::Probe(ProbeFailure::Protocol(format!("{} has no spec", R::TYPE)).into()));
     };
     let malformed =
         |error: prost::DecodeError| ProbeFailure::Malformed(sanitize_detail(&format!("{}: {error}", R::TYPE)));
@@ -191,7 +191,7 @@ fn to_boot_stage(number: i32) -> BootStage {
         Ok(MachineStage::ShuttingDown) => BootStage::ShuttingDown,
         Ok(MachineStage::Resetting) => BootStage::Resetting,
         Ok(MachineStage::Upgrading) => BootStage::Upgrading,
-        Err(_) => BootStage::Other(format!("number {number}")),
+        Err(_) => BootStage::Other(format!("unknown ({number})")),
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) struct ProxyTarget(Option<IpAddr>);
 impl Interceptor for ProxyTarget {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(node) = self.0 {
-            let node = node.to_string().parse().map_err(|_| Status::invalid_argument("not an address"))?;
+            let node = node.to_string().parse().map_err(|_| Status::invalid_argument("invalid node address"))?;
             request.metadata_mut().insert("node", node);
         }
         Ok(request)

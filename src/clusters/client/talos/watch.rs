@@ -96,7 +96,7 @@ async fn follow_source(
     while let Some(message) = messages.message().await? {
         limiter.record(message.encoded_len(), Instant::now())?;
         if message.event.iter().any(|event| event.event_type() == EventType::Errored) {
-            return Err(Status::data_loss("the watch missed changes"));
+            return Err(Status::data_loss("the watch missed events"));
         }
         on_event(WatchEvent::Change);
     }
@@ -119,7 +119,7 @@ async fn follow_lines(
     while let Some(chunk) = chunks.message().await? {
         limiter.record(chunk.bytes.len(), Instant::now())?;
         if chunk.metadata.is_some_and(|metadata| !metadata.error.is_empty()) {
-            return Err(Status::data_loss("the log missed lines"));
+            return Err(Status::data_loss("the log stream missed lines"));
         }
         split_lines(&mut partial_line, &chunk.bytes, |line| on_event(WatchEvent::Line(line)));
     }
@@ -154,7 +154,7 @@ impl FloodLimiter {
         }
         self.bytes += bytes.max(CHUNK_BYTES_MIN);
         if self.bytes > FLOOD_BYTES_MAX {
-            Err(Status::resource_exhausted("the stream brings too much"))
+            Err(Status::resource_exhausted("the stream exceeded its rate limit"))
         } else {
             Ok(())
         }

@@ -311,7 +311,7 @@ impl FailoverError {
 impl From<FailoverError> for ProbeError {
     fn from(failover_error: FailoverError) -> ProbeError {
         failover_error.0.unwrap_or_else(|| {
-            ProbeError::Unknown(UnknownCause::LocalError("no endpoint of Proxmox is configured".to_owned()))
+            ProbeError::Unknown(UnknownCause::LocalError("no Proxmox endpoint is configured".to_owned()))
         })
     }
 }

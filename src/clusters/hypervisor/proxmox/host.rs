@@ -94,7 +94,7 @@ impl ProxmoxVmHandle {
                 let member = round.cluster.members.iter().find(|member| member.name == name);
                 let Some(address) = member.and_then(|member| member.address) else {
                     return Err(unknown_state_error(format!(
-                        "nobody reaches {name}, and its address is not known: {failure}"
+                        "host {name} is unreachable through the Proxmox API and its address is unknown ({failure})"
                     )));
                 };
                 dial(SocketAddr::new(address, API_PORT), dial_deadline).await.map(drop)?;
@@ -117,7 +117,7 @@ impl ProxmoxVmHandle {
             ProbeError::Failed(failure)
                 if failure.proves_process_down() || !failure.proves_machine_up() && !is_endpoint =>
             {
-                unknown_state_error(format!("no endpoint of {} answers: {failure}", self.driver.name))
+                unknown_state_error(format!("no endpoint of {} is responding ({failure})", self.driver.name))
             }
             error => error,
         }
@@ -234,7 +234,7 @@ fn vm_permissions(permissions: Option<&TokenPermissions>, id: u64) -> VmPermissi
             match (act.has_privilege(needed, &path), act.has_privilege("VM.Config.CPU", &path)) {
                 (true, true) => VmPermissions::Full,
                 (true, false) => VmPermissions::PowerOnly,
-                (false, _) => VmPermissions::Denied(format!("it lacks {needed} on {path}")),
+                (false, _) => VmPermissions::Denied(format!("missing privilege {needed} on {path}")),
             }
         }
     }
@@ -289,7 +289,7 @@ fn build_host_facts(
 }
 
 /// Rounds a CPU count up. Proxmox reports an integer, except for containers with a limit.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a number of processors, rounded up")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a CPU count, rounded up")]
 fn round_up_cpus(cpus: f64) -> Option<u64> {
     if (0.0..1e6).contains(&cpus) { Some(cpus.ceil() as u64) } else { None }
 }

@@ -118,16 +118,15 @@ impl ProxmoxVmHandle {
             }
             (Some(id), Some(uuid)) if uuid_of(id).is_some_and(|vm_uuid| *vm_uuid != uuid) => {
                 let node = &self.node.name;
-                return Err(unknown_state_error(format!(
-                    "VM {id} is another machine than {node}. Correct `vm` in defib.yaml"
-                )));
+                return Err(unknown_state_error(format!("VM {id} is not node {node}. Correct `vm` in defib.yaml")));
             }
             (Some(id), _) => id,
             (None, Some(uuid)) => self.find_by_uuid(&uuid, &identities, round, deadline).await?,
             (None, None) => {
                 let node = &self.node.name;
                 return Err(unknown_state_error(format!(
-                    "defib cannot tell which VM {node} is: neither its Talos nor etcd gives its UUID. Set `vm` for this node in defib.yaml"
+                    "cannot identify {node}'s VM because neither Talos nor etcd reports the node's UUID. Set `vm` \
+                     for this node in defib.yaml"
                 )));
             }
         };
@@ -154,9 +153,7 @@ impl ProxmoxVmHandle {
             [_, _, ..] => {
                 let found: Vec<String> = found.iter().map(ToString::to_string).collect();
                 let found = found.join(" and ");
-                Err(unknown_state_error(format!(
-                    "the VMs {found} have the same UUID. Set `vm` for {node} in defib.yaml"
-                )))
+                Err(unknown_state_error(format!("VMs {found} have the same UUID. Set `vm` for {node} in defib.yaml")))
             }
             // A stopped VM may be a clone of a VM whose configuration has not been read yet.
             [id] if unread == 0
@@ -167,9 +164,10 @@ impl ProxmoxVmHandle {
                 Ok(*id)
             }
             _ if unread > 0 => Err(unknown_state_error(format!(
-                "defib cannot tell yet which VM {node} is: the configurations of {unread} VMs are not read. Set `vm` for {node} in defib.yaml"
+                "cannot identify {node}'s VM until all VM configurations are read ({unread} remaining). Set `vm` for \
+                 {node} in defib.yaml"
             ))),
-            _ => Err(self.not_found_error(&format!("no VM with the UUID of {node} ({uuid})"), deadline).await),
+            _ => Err(self.not_found_error(&format!("no VM with {node}'s UUID ({uuid})"), deadline).await),
         }
     }
 
@@ -185,7 +183,7 @@ impl ProxmoxVmHandle {
         let hint = if missing.is_empty() {
             String::new()
         } else {
-            format!(". Its token lacks {} on /: defib credentials proxmox", missing.join(" and "))
+            format!(". The API token is missing {} on / (see `defib credentials proxmox`)", missing.join(" and "))
         };
         unknown_state_error(format!("{} has {description}{hint}", driver.name))
     }

@@ -33,7 +33,7 @@ pub(super) async fn run(
     let result = match operation {
         VmOperation::Start => target.send_if_present(VmCommand::Start).await.map(|completion| match completion {
             VmCommandStatus::Done => "started".to_owned(),
-            VmCommandStatus::Queued => "the resource manager (HA) starts it".to_owned(),
+            VmCommandStatus::Queued => "the HA manager will start the VM".to_owned(),
         }),
         VmOperation::Resume => target.send_if_present(VmCommand::Resume).await.map(|_| "resumed".to_owned()),
         VmOperation::Reset => target.reset().await,
@@ -69,8 +69,8 @@ impl VmCommandTarget<'_> {
         let VmRef { host, id } = self.vm;
         match response {
             Ok(Some(response)) => Ok(response),
-            Ok(None) => Err(StepOutcome::Failed(format!("nothing was sent: VM {id} is no longer on {host}"))),
-            Err(error) => Err(StepOutcome::Failed(format!("nothing was sent: {error}"))),
+            Ok(None) => Err(StepOutcome::Failed(format!("request not sent because VM {id} is no longer on {host}"))),
+            Err(error) => Err(StepOutcome::Failed(format!("request not sent: {error}"))),
         }
     }
 
@@ -83,13 +83,15 @@ impl VmCommandTarget<'_> {
         let id = self.vm.id;
         let before = self.status().await?;
         if before.state != RUNNING || before.qemu_responds != Some(true) {
-            let state = if before.state == RUNNING { "hangs in its QEMU" } else { before.state.as_str() };
-            return Err(StepOutcome::Failed(format!("nothing was sent: VM {id} does not simply run ({state})")));
+            let state = if before.state == RUNNING { "QEMU is unresponsive" } else { before.state.as_str() };
+            return Err(StepOutcome::Failed(format!(
+                "request not sent because VM {id} is not running normally ({state})"
+            )));
         }
         self.command(VmCommand::Reset).await?;
         match self.status().await {
             Ok(after) if after.state != RUNNING => {
-                Ok(format!("reset; it stands still ({}) until somebody resumes it: `qm resume {id}`", after.state))
+                Ok(format!("reset, but the VM is not running ({}); resume it with `qm resume {id}`", after.state))
             }
             _ => Ok("reset".to_owned()),
         }
@@ -102,17 +104,18 @@ impl VmCommandTarget<'_> {
         let config = self.require_present(config)?;
         if config.cpu_units.is_some_and(|units| units >= PRIORITY_CPU_UNITS) {
             return Err(StepOutcome::Failed(format!(
-                "nothing was sent: VM {id} has cpuunits {PRIORITY_CPU_UNITS} or more"
+                "request not sent because VM {id} already has cpuunits {PRIORITY_CPU_UNITS} or higher"
             )));
         }
         let digest = config.digest.unwrap_or_default();
         self.command(VmCommand::SetCpuUnits { cpu_units: PRIORITY_CPU_UNITS, digest: &digest }).await?;
         let (before, undo) = match config.cpu_units {
             Some(units) => (units.to_string(), format!("qm set {id} --cpuunits {units}")),
-            None => ("not set".to_owned(), format!("qm set {id} --delete cpuunits")),
+            None => ("unset".to_owned(), format!("qm set {id} --delete cpuunits")),
         };
         Ok(format!(
-            "cpuunits {before} → {PRIORITY_CPU_UNITS}; to undo it: {undo}. If Terraform or Pulumi manages the VM, write `cpu {{ units = {PRIORITY_CPU_UNITS} }}` there, too"
+            "cpuunits {before} → {PRIORITY_CPU_UNITS}; undo with `{undo}`. If Terraform or Pulumi manages the VM, \
+             also set `cpu {{ units = {PRIORITY_CPU_UNITS} }}` there"
         ))
     }
 }

@@ -28,7 +28,8 @@ pub(super) async fn find_missing(
             return None;
         }
         Some(format!(
-            "the token {token} for {name} lacks {missing} on {path}. `defib credentials proxmox` prints the commands that add it"
+            "token {token} for {name} is missing {missing} on {path}. Run `defib credentials proxmox` for the \
+             commands that fix this"
         ))
     };
     let mut messages = Vec::from_iter(describe(&proxmox.read_token.id, watch.missing_privileges(WATCH_ROLE, "/"), "/"));
@@ -43,7 +44,7 @@ pub(super) async fn find_missing(
                 );
             }
             Err(ProbeError::Unknown(UnknownCause::Unauthorized(_))) => {}
-            Err(error) => messages.push(format!("the token {} for {name} cannot be used: {error}", token.id)),
+            Err(error) => messages.push(format!("cannot use token {} for {name}: {error}", token.id)),
         }
     }
     messages

@@ -127,10 +127,9 @@ impl ProxmoxVmHandle {
     fn verify_uuid(&self, id: u64, config: &ProxmoxVmConfig) -> Result<(), ProbeError> {
         let cache = self.lock_cache();
         match (&cache.uuid, &config.uuid) {
-            (Some((_, node_uuid)), Some(vm_uuid)) if node_uuid != vm_uuid => Err(unknown_state_error(format!(
-                "VM {id} is another machine than {}: their UUIDs differ",
-                self.node.name
-            ))),
+            (Some((_, node_uuid)), Some(vm_uuid)) if node_uuid != vm_uuid => {
+                Err(unknown_state_error(format!("VM {id} is not node {} (their UUIDs differ)", self.node.name)))
+            }
             _ => Ok(()),
         }
     }
@@ -147,10 +146,7 @@ impl ProxmoxVmHandle {
     }
 
     fn no_host_error(&self, id: u64) -> ProbeError {
-        unknown_state_error(format!(
-            "VM {id} of {} is on no host at the moment: it moves, or was deleted",
-            self.node.name
-        ))
+        unknown_state_error(format!("VM {id} ({}) is not on any host; it is migrating or was deleted", self.node.name))
     }
 
     /// Returns `None` if the VM is not on this host.

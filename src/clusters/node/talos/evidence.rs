@@ -24,7 +24,7 @@ pub(super) async fn collect(talos: &TalosClient) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = writeln!(text, "\n== services\n{services:#?}\n\n== containers\n{containers:#?}");
-    let _ = writeln!(text, "{exited_logs}\n== kubelet's log");
+    let _ = writeln!(text, "{exited_logs}\n== kubelet log");
     match log {
         Ok(log) => text.push_str(&log),
         Err(error) => {

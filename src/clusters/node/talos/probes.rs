@@ -160,7 +160,7 @@ fn to_etcd_error(error: ProbeError) -> ProbeError {
         )
         | ProbeError::Unknown(_) => error,
         ProbeError::Failed(failure) => {
-            ProbeError::Unknown(UnknownCause::LocalError(format!("asked through Talos, which failed: {failure}")))
+            ProbeError::Unknown(UnknownCause::LocalError(format!("the query through Talos failed ({failure})")))
         }
     }
 }

@@ -28,7 +28,7 @@ const READYZ_PATH: &str = "/readyz";
 const MAX_FAILING_CHECKS: usize = 16;
 
 /// Reported instead of the check names if `/readyz` timed out.
-const READYZ_TIMED_OUT: &str = "no answer in time";
+const READYZ_TIMED_OUT: &str = "timed out";
 
 /// `/livez` is requested once `/readyz` has been pending for the first-response deadline divided by this number.
 const LIVEZ_DELAY_DIVISOR: u32 = 3;
@@ -50,7 +50,7 @@ async fn fetch_version(client: &ApiServerClient, deadlines: ProbeDeadlines) -> R
 fn parse_version(body: &str) -> Result<String, ProbeError> {
     let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
     let version = json.as_ref().and_then(|json| json["gitVersion"].as_str());
-    version.map(sanitize_detail).ok_or_else(|| ProbeFailure::Malformed("it names no version".to_owned()).into())
+    version.map(sanitize_detail).ok_or_else(|| ProbeFailure::Malformed("the response has no version".to_owned()).into())
 }
 
 async fn check_health(client: &ApiServerClient, deadlines: ProbeDeadlines) -> Result<ApiserverStatus, ProbeError> {
@@ -175,8 +175,9 @@ mod tests {
 
     #[test]
     fn names_the_failing_checks() {
-        let body = "[+]ping ok\n[+]log ok\n[-]etcd failed: reason withheld\n[-]etcd-readiness failed: reason withheld\n\
-                    [+]poststarthook/start-apiextensions-informers ok\n[+]informer-sync excluded: ok\nreadyz check failed\n";
+        let body = "[+]ping ok\n[+]log ok\n[-]etcd failed: reason withheld\n[-]etcd-readiness failed: reason \
+                    withheld\n[+]poststarthook/start-apiextensions-informers ok\n[+]informer-sync excluded: \
+                    ok\nreadyz check failed\n";
         assert_eq!(failing_checks(body), ["etcd", "etcd-readiness"]);
         assert!(failing_checks("ok").is_empty());
         assert!(failing_checks("").is_empty());

@@ -51,7 +51,7 @@ pub async fn poll(client: &MetricsClient, _: ProbeKind, deadline: Duration) -> P
     match scraped {
         Err(error) => error.into(),
         Ok(()) if metrics.has_leader.is_none() && metrics.fsync.buckets.is_empty() => {
-            ProbeOutcome::Unhealthy(ProbeFailure::Malformed("these are no figures of etcd's".to_owned()))
+            ProbeOutcome::Unhealthy(ProbeFailure::Malformed("the response contains no etcd metrics".to_owned()))
         }
         Ok(()) => {
             // Go exposes a per-peer counter only after its first increment, so a missing counter means zero.

@@ -67,14 +67,14 @@ impl ReceivedLogs {
 pub async fn poll(received: &Arc<ReceivedLogs>, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let unknown = |reason: String| ProbeOutcome::Unknown(UnknownCause::LocalError(reason));
     let log_dir = received.log_dir.as_ref().display();
-    let disk_timeout = || unknown(format!("{log_dir}: the disk does not answer"));
+    let disk_timeout = || unknown(format!("timed out reading {log_dir}"));
     let Ok(mut readers) = Arc::clone(&received.readers).try_lock_owned() else { return disk_timeout() };
     let task_logs = Arc::clone(received);
     let now = Clock::start().now().wall;
     let task = tokio::task::spawn_blocking(move || task_logs.read_facts(&mut readers, now));
     match awake_time::timeout(deadline, task).await {
         Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Healthy(ProbeData::Logs(logs)),
-        Ok(Ok(Ok(None))) => unknown("no daemon receives logs now".to_owned()),
+        Ok(Ok(Ok(None))) => unknown("no defib daemon is receiving logs".to_owned()),
         Ok(Ok(Err(error))) => unknown(format!("{log_dir}: {error}")),
         Ok(Err(error)) => unknown(error.to_string()),
         Err(_) => disk_timeout(),

@@ -25,6 +25,6 @@ pub async fn poll(snapshots: &Arc<SnapshotDirectory>, _: ProbeKind, deadline: Du
             }))
         }
         Ok(Err(error)) => ProbeOutcome::Unknown(UnknownCause::LocalError(error.to_string())),
-        Err(_) => ProbeOutcome::Unknown(UnknownCause::LocalError(format!("{}: the disk does not answer", dir()))),
+        Err(_) => ProbeOutcome::Unknown(UnknownCause::LocalError(format!("timed out reading {}", dir()))),
     }
 }

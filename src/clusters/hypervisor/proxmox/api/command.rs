@@ -55,19 +55,19 @@ pub enum VmCommandStatus {
 #[derive(Debug, thiserror::Error)]
 pub enum VmCommandError {
     /// The command was never sent: nothing was done.
-    #[error("nothing was sent: {0}")]
+    #[error("request not sent: {0}")]
     NotSent(ProbeError),
     /// Proxmox refused the command and did nothing.
-    #[error("refused: {0}")]
+    #[error("request rejected: {0}")]
     Refused(String),
     /// There was no definite response: the command may have been executed.
-    #[error("no clear answer: {0}")]
+    #[error("no definite response: {0}")]
     Unanswered(String),
 }
 
 /// The configuration has no token for commands.
 #[derive(Debug, thiserror::Error)]
-#[error("the configuration has no token that may act (`act`)")]
+#[error("no Proxmox token for actions is configured (`act`)")]
 struct MissingActTokenError;
 
 /// A task that exits with one of these messages has done nothing. After any other error it may have done part of its
@@ -214,7 +214,7 @@ impl ProxmoxClient {
             }
             awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
         }
-        Err(VmCommandError::Unanswered("the answer was lost, and no task of it is found".to_owned()))
+        Err(VmCommandError::Unanswered("the response was lost and no matching task was found".to_owned()))
     }
 
     /// Waits for a task to finish, ignoring failed status requests.
@@ -237,7 +237,7 @@ impl ProxmoxClient {
             }
             awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
         }
-        Err(VmCommandError::Unanswered(format!("the task {upid} has not ended")))
+        Err(VmCommandError::Unanswered(format!("task {upid} has not finished")))
     }
 
     /// Polls the configuration for the new CPU weight after the response was lost.
@@ -256,7 +256,7 @@ impl ProxmoxClient {
             }
             awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
         }
-        Err(VmCommandError::Unanswered("the answer was lost, and the share is still another one".to_owned()))
+        Err(VmCommandError::Unanswered("the response was lost and cpuunits does not have the new value".to_owned()))
     }
 }
 
@@ -266,6 +266,6 @@ fn task_error(exit_status: &str) -> VmCommandError {
     if TASK_REFUSALS.iter().any(|refusal| exit_status.contains(refusal)) {
         VmCommandError::Refused(exit_status)
     } else {
-        VmCommandError::Unanswered(format!("the task ended with {exit_status:?}"))
+        VmCommandError::Unanswered(format!("the task exited with status {exit_status:?}"))
     }
 }

@@ -19,12 +19,10 @@ use rustls::ClientConfig;
 #[derive(Debug, thiserror::Error)]
 pub enum ProxmoxTokenError {
     /// The file with the secret cannot be read.
-    #[error("the file that `token-secret-file` names cannot be read")]
+    #[error("cannot read `token-secret-file`")]
     File(#[source] SecretError),
     /// The content of the file cannot be a secret.
-    #[error(
-        "the first line of the file that `token-secret-file` names is no token's secret: write only its value, a UUID"
-    )]
+    #[error("the first line of `token-secret-file` is not a token secret; expected only the secret's value (a UUID)")]
     InvalidSecret,
 }
 

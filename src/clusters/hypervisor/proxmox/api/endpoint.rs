@@ -30,7 +30,7 @@ const DEPRIORITIZED_FOR: Duration = Duration::from_secs(60);
 
 /// A local error: the endpoint's name has never resolved.
 #[derive(Debug, thiserror::Error)]
-#[error("the name {0} is not found: does this host's DNS work?")]
+#[error("cannot resolve {0}; check DNS on this host")]
 struct UnresolvedNameError(String);
 
 /// One host's API endpoint.

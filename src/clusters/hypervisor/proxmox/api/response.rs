@@ -107,8 +107,9 @@ impl ProxmoxResponse {
             return Err(self.to_error());
         }
         let parsed = serde_json::from_slice(&self.body);
-        let parsed = parsed
-            .map_err(|error| ProbeFailure::Malformed(sanitize_detail(&format!("not what Proxmox answers: {error}"))));
+        let parsed = parsed.map_err(|error| {
+            ProbeFailure::Malformed(sanitize_detail(&format!("not a Proxmox API response ({error})")))
+        });
         Ok(parsed.map(|ProxmoxEnvelope { data }| data)?)
     }
 

@@ -50,7 +50,7 @@ impl LenientF64 {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "what is below zero is left out, and what is too large is as large as can be"
+    reason = "negative values are filtered out, and large values saturate"
 )]
 pub(super) fn truncate_to_u64(number: f64) -> Option<u64> {
     if number >= 0.0 && number.is_finite() { Some(number as u64) } else { None }

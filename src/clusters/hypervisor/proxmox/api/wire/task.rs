@@ -39,7 +39,7 @@ impl fmt::Display for Upid {
 
 /// The text is not a valid UPID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no task's name")]
+#[error("invalid task ID (UPID)")]
 pub struct ParseUpidError;
 
 impl FromStr for Upid {
