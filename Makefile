@@ -32,38 +32,38 @@ build-tools:
 setup: build-tools
 	@deploy/setup.sh lab
 
-build: setup ## build the program and the lab with optimisation, in target/release
+build: setup ## build optimized defib and lab binaries in target/release
 	@echo "== building defib and its lab (a few minutes the first time)"
 	cargo build --release --locked -p defib -p defib-lab
 
 STORY ?= incident-a
-rehearse: build-tools ## watch an outage on a simulated cluster, without root (STORY=incident-b; defib rehearse --list)
+rehearse: build-tools ## watch an outage on a simulated cluster; no root required (STORY=incident-b; see defib rehearse --list)
 	@echo "== building defib (about 4 minutes the first time)"
 	@$(BUILD) --bin defib
 	@target/debug/defib rehearse $(STORY)
 
-demo: ## start a real control plane, break it, and watch defib recover it; KEEP=1 leaves it up, with the dashboard
+demo: ## start a real control plane, break it and watch defib repair it (KEEP=1 leaves it running with the dashboard)
 	@KEEP="$(KEEP)" deploy/demo.sh
 
 demo-programs: setup
 	$(BUILD) --bin defib --bin defib-lab
 	target/debug/defib-lab build
 
-demo-down: ## take away what `make demo KEEP=1` left up
+demo-down: ## stop and remove the lab that `make demo KEEP=1` left running
 	@$(SUDO) target/debug/defib-lab down
 
-play: build-tools ## play one case file, and print its events and the status screen (CASE=FILE)
+play: build-tools ## run one case file and print its events and status screen (CASE=FILE)
 	@$(BUILD) --quiet --bin defib-play
 	@target/debug/defib-play "$${CASE:-}"
 
-diagnose: build-tools ## play public and generated outages, and print how many get the right root; CASES=PATH plays only that file or folder
+diagnose: build-tools ## run public and generated outages and report how many get the correct root cause (CASES=PATH for one file or directory)
 	@EVERY_CREDENTIAL_SET=1 $(TEST) --quiet --test cases diagnose -- --nocapture
 	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation roots::
 
-check: policy lint doc ## the quick checks: format, licences, lints, documentation, unit tests, scenarios; no root, no Go
+check: policy lint doc ## run the quick checks (format, licenses, lints, docs, unit tests, scenarios); no root or Go required
 	$(TEST) --lib --test scenarios --test cases --test tidy --test older
 
-doc: build-tools ## build the code's documentation; a warning is an error
+doc: build-tools ## build the Rust API documentation, with warnings as errors
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 
 test-programs: build-tools
@@ -71,17 +71,17 @@ test-programs: build-tools
 	@mkdir -p target
 	@$(TEST) --no-run --message-format=json-render-diagnostics > $(TEST_MESSAGES)
 
-test: test-programs ## run every test that needs neither root nor Go; ONLY=TEXT runs those whose "suite name" contains TEXT
+test: test-programs ## run all tests that do not require root or Go (ONLY=TEXT filters by "suite name")
 	@$(RUN_TESTS) local $(TEST_MESSAGES) "$${ONLY:-}"
 
-test-lab: ## run every test on real components; needs root and Go; ONLY=TEXT as for `make test`
+test-lab: ## run all tests on real components; requires root and Go (ONLY=TEXT as for `make test`)
 	@deploy/lab-possible.sh
 	@$(MAKE) setup test-programs
 	@deploy/setup.sh judges
 	@target/debug/defib-lab build --judges
 	@$(SUDO) $(RUN_TESTS) lab $(TEST_MESSAGES) "$${ONLY:-}"
 
-nightly: ## what takes hours, by hand: the oldest Rust, the package, fresh seeds, time limits, ten drills, all measurements
+nightly: ## run the slow checks manually (MSRV, package, fresh seeds, time limits, ten drills, all measurements); takes hours
 	$(MAKE) msrv
 	$(MAKE) install-test
 	$(MAKE) kills KILLS=100
@@ -95,89 +95,89 @@ nightly: ## what takes hours, by hand: the oldest Rust, the package, fresh seeds
 	$(MAKE) bench
 
 fresh-seeds: SEED ?= $(shell date +%s)
-fresh-seeds: build-tools ## run the property tests and the tests of bad input with a fresh seed (SEED=n repeats a run)
+fresh-seeds: build-tools ## run the property and bad input tests with a new seed (SEED=n repeats a run)
 	seed=$(SEED); SEED=$$seed PROPTEST_RNG_SEED=$$seed $(TEST) --lib --test bad_input --test quantile --test windows
 
-time-limits: ## run the tests and the drills one at a time, and check their upper time bounds; needs an idle machine
+time-limits: ## run the tests and drills one at a time and enforce their time limits; requires an idle host
 	CHECK_TIME_LIMITS=1 $(MAKE) test
 	CHECK_TIME_LIMITS=1 $(MAKE) test-lab ONLY=drill::
 
 MSRV := $(shell sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-msrv: build-tools ## compile everything with the oldest Rust that Cargo.toml promises (needs rustup)
+msrv: build-tools ## compile everything with the minimum Rust version in Cargo.toml (requires rustup)
 	rustup toolchain install $(MSRV) --profile minimal --no-self-update
 	CARGO_TARGET_DIR="$(CURDIR)/target/msrv" cargo +$(MSRV) check --locked --workspace --all-targets
 
-dist: build-tools ## make the package, the container image and the static program, for x86-64 and ARM, in dist (needs rustup; 15 minutes)
+dist: build-tools ## build the package, container image and static binary for x86-64 and ARM in dist (requires rustup; 15 minutes)
 	@deploy/setup.sh dist
 	@deploy/dist.sh
 
-release: build-tools ## check that version, changelog and surface fit, and make all files of a release in dist; you tag and upload
+release: build-tools ## check the version, changelog and public surface, then build the release artifacts in dist; does not tag or upload
 	@deploy/setup.sh dist
 	@deploy/release.sh
 
-install-test: dist build ## install that package as the documents say, under real systemd, beside a real control plane; upgrade and remove it
+install-test: dist build ## install the package as documented, with real systemd and a real control plane, then upgrade and remove it
 	@deploy/setup.sh install
 	@$(BIN)/defib-lab build
 	@$(SUDO) deploy/install-test.sh $(BIN)/defib-lab
 
-policy: build-tools ## format, licences and sources of the dependencies: seconds
+policy: build-tools ## check formatting and dependency licenses and sources; takes seconds
 	cargo fmt --all --check
 	@test -x "$(TOOLS)/bin/cargo-deny" || { echo "== installing cargo-deny $(DENY_VERSION) once into $(TOOLS)"; \
 	  cargo install --quiet --debug --config profile.dev.debug=false --root "$(TOOLS)" --locked --version $(DENY_VERSION) cargo-deny; }
 	"$(TOOLS)/bin/cargo-deny" --offline check bans licenses sources || "$(TOOLS)/bin/cargo-deny" check bans licenses sources
 
-lint: build-tools ## clippy and shellcheck; a warning is an error
+lint: build-tools ## run clippy and shellcheck, with warnings as errors
 	@if [ -n "$${CI:-}" ]; then deploy/setup.sh lint; fi
 	@if command -v shellcheck > /dev/null; then shellcheck .ci/run deploy/*.sh; else echo "skipped: needs shellcheck"; fi
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
-lab-up: build ## raise the lab and leave it up
+lab-up: build ## start the lab and leave it running
 	@$(BIN)/defib-lab build
 	@$(SUDO) $(BIN)/defib-lab up
 
-lab-down: ## take the lab down
+lab-down: ## stop the lab
 	@$(SUDO) $(BIN)/defib-lab down
 
 DRILL ?= back-off
-drill: build ## run a drill once (DRILL=incident-a; defib-lab drill --help names them)
+drill: build ## run a drill once (DRILL=incident-a; see defib-lab drill --help)
 	@$(BIN)/defib-lab build
 	@$(SUDO) $(BIN)/defib-lab drill $(DRILL)
 
 WITH ?= 10
 drill-ten: WITHOUT ?= 3
-drill-ten: build ## run a drill ten times with defib and three times without (DRILL=incident-a WITH=10 WITHOUT=3), about an hour
+drill-ten: build ## run a drill ten times with defib and three times without (DRILL=incident-a WITH=10 WITHOUT=3); takes about an hour
 	@$(BIN)/defib-lab build
 	@$(SUDO) rm -rf target/drill-ten
 	@$(SUDO) $(BIN)/defib-lab repeat $(DRILL) --with $(WITH) --without $(WITHOUT) --keep target/drill-ten
 
 ROUNDS ?= 100
-drill-lost-caller: build ## take defib away in the middle of a kubelet's restart, a hundred times (ROUNDS=100), about an hour
+drill-lost-caller: build ## interrupt defib during a kubelet restart, 100 times (ROUNDS=100); takes about an hour
 	@$(BIN)/defib-lab build
 	@$(SUDO) $(BIN)/defib-lab lost-caller --rounds $(ROUNDS) --keep target/drill-lost-caller
 
 MINUTES ?= 10
 # With LONG= it plays every long case, those on real Talos too.
 LONG ?= starved::
-starved: build ## leave defib 5 % of a processor beside a healthy control plane: no finding may be false (MINUTES=10)
+starved: build ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
 	@$(BIN)/defib-lab build
 	STARVED_MINUTES=$(MINUTES) cargo test --release --locked -p defib --test e2e \
 	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- --ignored $(LONG)
 
-healthy: build ## watch a healthy cluster, on Talos and without it: nothing may be found (MINUTES=10)
+healthy: build ## monitor a healthy cluster with and without Talos and check that there are no findings (MINUTES=10)
 	@$(BIN)/defib-lab build
 	HEALTHY_MINUTES=$(MINUTES) cargo test --release --locked -p defib --test e2e \
 	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- healthy
 
 KILLS ?= 1000
-kills: build-tools ## kill the journal's writer, and who sends messages, a thousand times each (KILLS=1000), some minutes: nothing may be lost
+kills: build-tools ## kill the journal writer and the notifier 1000 times each and check that nothing is lost (KILLS=1000); takes a few minutes
 	KILLS=$(KILLS) $(TEST) --test crash kills:: -- --nocapture
 	KILLS=$(KILLS) $(TEST) --test cli through_every_kill -- --nocapture
 
-simulate: build-tools ## play the program against a modelled cluster by seeds chosen afresh (SEEDS=1000), one with its story (SEED=n), or without a guard (WITHOUT=quorum)
+simulate: build-tools ## run defib against a simulated cluster with random seeds (SEEDS=1000), one seed with its scenario (SEED=n), or a safety check disabled (WITHOUT=quorum)
 	@$(if $(SEED),SEED=$(SEED),SEEDS=$(or $(SEEDS),$(if $(WITHOUT),2000,1000))) $(if $(WITHOUT),WITHOUT=$(WITHOUT)) $(TEST) --quiet --test simulation
 
 bench: BIN := target/dist
-bench: setup ## measure what defib costs and how soon it finds a fault, for docs/performance.md (QUICK=1: a tenth of the samples)
+bench: setup ## measure resource usage and detection time for docs/performance.md (QUICK=1 takes a tenth of the samples)
 	@echo "== building (a few minutes the first time)"
 	cargo build --profile dist --locked -p defib -p defib-lab -p defib-bench
 	@$(BIN)/defib-lab build
@@ -187,7 +187,7 @@ bench: setup ## measure what defib costs and how soon it finds a fault, for docs
 FUZZ_VERSION := 0.13.2
 TARGET ?= playbook
 SECONDS ?= 60
-fuzz: setup ## hand in bad input, led by what it reaches in the code (TARGET=recording SECONDS=600; tests/bad_input/targets.rs names them)
+fuzz: setup ## run coverage-guided fuzzing (TARGET=recording SECONDS=600; see tests/bad_input/targets.rs)
 	@test -x "$(TOOLS)/bin/cargo-fuzz" || { echo "== installing cargo-fuzz $(FUZZ_VERSION) once into $(TOOLS)"; \
 	  cargo install --quiet --root "$(TOOLS)" --locked --version $(FUZZ_VERSION) cargo-fuzz; }
 	CORPUS="$(CURDIR)/target/fuzz/corpus" cargo test --quiet --locked -p defib --test bad_input
@@ -198,7 +198,7 @@ MUTANTS_VERSION := 27.1.0
 MUTATED = --package defib-engine --file 'src/engine/check/*.rs' --file src/engine/safety/ledger.rs \
   --file src/engine/safety/ledger/budget.rs $(if $(ONLY),--re '$(ONLY)') \
   --output target/mutants --baseline skip --timeout 120 --cargo-arg=--locked
-mutants: setup ## change the checks and the ledger one operator at a time, and see which change no test notices: hours (ONLY=not_isolated: a part)
+mutants: setup ## run mutation tests on the safety checks and the ledger; takes hours (ONLY=not_isolated runs a subset)
 	@test -x "$(TOOLS)/bin/cargo-mutants" || { echo "== installing cargo-mutants $(MUTANTS_VERSION) once into $(TOOLS)"; \
 	  cargo install --quiet --root "$(TOOLS)" --locked --version $(MUTANTS_VERSION) cargo-mutants; }
 	@# No first run without a change, for `make test` is that; the scenarios are played where the engine's own tests noticed
@@ -209,6 +209,6 @@ mutants: setup ## change the checks and the ledger one operator at a time, and s
 	  --test-package defib-scenarios || [ $$? = 2 ] || [ $$? = 3 ]
 	@echo "== survivors are in target/mutants/mutants.out/missed.txt; each needs a test (CONTRIBUTING.md, Mutation tests)"
 
-clean: ## remove what was built
+clean: ## remove build artifacts
 	cargo clean
 	rm -rf dist

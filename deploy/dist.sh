@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the folder dist: defib as one static program, as a Debian package and as a container image, each for x86-64 and for ARM,
-# and the checksums of them all. It needs Debian or Ubuntu on x86-64, no root, and no container engine.
+# Builds a static binary, a Debian package and a container image for x86-64 and ARM, with checksums, in dist/.
+# Requires Debian or Ubuntu on x86-64. Does not require root or a container engine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 umask 022
@@ -9,15 +9,15 @@ bytes_max=16000000
 built=${CARGO_TARGET_DIR:-target}
 work=$PWD/target/dist
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-# Until a version is released, its packages have the time of their commit, so that apt upgrades one to the next.
+# Unreleased versions include the commit time, so that apt can upgrade from one build to the next.
 [ -n "${RELEASE:-}" ] || git describe --exact-match --match "v$version" > /dev/null 2>&1 \
   || version+="~$(TZ=UTC0 git log -1 --format=%cd --date=format-local:%Y%m%d%H%M)"
-# Every file has the time of the commit, too.
+# Use the commit time as the timestamp of every file.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
 
-# SQLite and ring are C, and are compiled with musl's headers. Debian has those for ARM only as a package for ARM machines: it is
-# unpacked here, and not installed.
+# SQLite and ring contain C code, which needs the musl headers. Debian ships the ARM headers only in an arm64 package,
+# so unpack that package without installing it.
 musl_for_arm() {
   local musl=$work/musl
   if [ ! -e "$musl/gcc.specs" ]; then
@@ -36,19 +36,19 @@ musl_for_arm() {
   export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_LINKER=aarch64-linux-gnu-gcc
 }
 
-# A program that needs a library of the system would not run everywhere.
+# Checks the size of the binary, and that it is static so that it runs on any distribution.
 check_program() {
   local bytes
   bytes=$(stat -c %s "$1")
-  # It runs all the same, so people get their package.
-  [ "$bytes" -le "$bytes_max" ] || echo "WARNING: $1 has $bytes bytes (goal: at most $bytes_max)" >&2
+  # An oversized binary still works, so only warn.
+  [ "$bytes" -le "$bytes_max" ] || echo "WARNING: $1 is $bytes bytes (target is at most $bytes_max)" >&2
   if readelf --program-headers "$1" | grep -q INTERP; then
-    echo "$1 is not static" >&2
+    echo "$1 is not statically linked" >&2
     return 1
   fi
 }
 
-# The same for both machines: completions, man pages, documents, samples, and the licences of everything that is linked in.
+# Files shared by both architectures: completions, man pages, documentation, examples and the licenses of linked code.
 shared_files() {
   local program=$1 usr=$2/usr command about
   about=$(sed -n 's/^description = "\(.*\)"/\1/p' Cargo.toml)
@@ -66,32 +66,32 @@ shared_files() {
   page defib "$program" "$about" > "$pages/defib.1"
   while read -r command about; do
     page "defib-$command" "$program $command" "$about" > "$pages/defib-$command.1"
-  # What a command does may go on in the next line.
+  # A command's description can continue on the next line.
   done < <("$program" --help | sed -n '/^Commands:/,/^$/p' | sed -e ':a;N;$!ba;s/\n   \+/ /g' | sed -n 's/^  \([a-z]\)/\1/p')
   gzip -9n "$pages"/*
 
   local documents=$usr/share/doc/defib
   install -d "$documents"
   cp -r README.md CONTRIBUTING.md SECURITY.md CHANGELOG.md LICENSE docs playbooks "$documents"
-  # Where the documents refer to them.
+  # Keep the paths that the documentation links to.
   find deploy \( -name '*.yaml' -o -name '*.json' \) ! -name '*.test.yaml' -exec cp --parents {} "$documents" \;
   licences > "$documents/copyright"
 }
 
-# Writes a man page: its name, what is typed, and what that does. It has the lines of --help as they are, for a formatter would join
-# the examples.
+# Writes a man page from a name, a command and a description. The --help output is included verbatim, because
+# reflowing it would join the example lines.
 page() {
   printf '.TH %s 1 "%s" "defib %s"\n.SH NAME\n%s \\- %s\n.SH DESCRIPTION\n.nf\n' \
     "${1^^}" "$(date -u -d "@$SOURCE_DATE_EPOCH" +%F)" "$version" "$1" "$3"
   COLUMNS=72 $2 --help | sed -e 's/\\/\\e/g; s/-/\\-/g' -e "s/^[.']/\\\\\&&/" -e 's/^\([A-Z][^:]*\):$/.SH \U\1\E\n.nf/'
 }
 
-# Each crate with its licence, and then every text once.
+# Lists each crate with its license, then each distinct license text.
 licences() {
   local crates line text
   crates=$(cargo tree --locked -p defib --edges normal --target all --prefix none --format '{p}|{l}' \
     | sed 's/ (\*)$//; /^defib/d' | sort -u)
-  echo "defib is under the Apache License 2.0. Its program contains these crates, and SQLite, which is in the public domain:"
+  echo "defib is licensed under the Apache License 2.0. The binary contains SQLite (public domain) and these crates:"
   echo
   # shellcheck disable=SC2001 # The first bar of each line is replaced.
   sed 's/|/: /' <<< "$crates"
@@ -124,14 +124,14 @@ Recommends: ca-certificates
 Section: admin
 Priority: optional
 Description: defibrillator for Kubernetes control planes
- It watches etcd, the API servers, the VIP and the machines from outside the
- cluster, names the cause of an outage in one sentence, and restores service
- within durable limits if you allow it.
+ defib monitors etcd, the API servers, the VIP and the nodes from outside the
+ cluster and identifies the root cause of an outage. If you allow it, defib
+ also restores service, within rate limits that persist across restarts.
 END
   dpkg-deb --root-owner-group --build "$root" "dist/defib_${version}_$machine.deb" > /dev/null
 }
 
-# Puts a file among the image's blobs, and prints its checksum.
+# Moves a file to the image's blobs and prints its checksum.
 blob() {
   local sum
   sum=$(sha256sum "$1" | cut -d ' ' -f 1)
@@ -139,14 +139,14 @@ blob() {
   echo "$sum"
 }
 
-# What refers to a blob: its type, its checksum, and further keys.
+# Prints the OCI descriptor of a blob from its media type, checksum and optional extra keys.
 refer() {
   printf '{"mediaType":"application/vnd.oci.image.%s","digest":"sha256:%s","size":%s%s}' \
     "$1" "$2" "$(stat -c %s "$blobs/$2")" "${3:-}"
 }
 
-# An OCI image that `docker load` and `podman load` take, too: the program, the certificates of public authorities, and folders for
-# the journal and for rehearsals.
+# Builds an OCI image that `docker load` and `podman load` also accept. It contains the binary, the public CA
+# certificates, and directories for the journal and for rehearsals.
 image() {
   local machine=$1 program=$2 root=$work/image-$1 tag=${version/\~/-}
   local blobs=$root/layout/blobs/sha256
@@ -174,7 +174,7 @@ image() {
   printf '{"schemaVersion":2,"manifests":[%s]}' \
     "$(refer manifest.v1+json "$manifest" ",\"annotations\":{\"org.opencontainers.image.ref.name\":\"defib:$tag\"}")" > "$root/layout/index.json"
   printf '{"imageLayoutVersion":"1.0.0"}' > "$root/layout/oci-layout"
-  # Docker's own form, of the same blobs.
+  # Docker's manifest format, for the same blobs.
   printf '[{"Config":"blobs/sha256/%s","RepoTags":["defib:%s"],"Layers":["blobs/sha256/%s"]}]' \
     "$config" "$tag" "$layer" > "$root/layout/manifest.json"
   "${tar[@]}" --owner=0 --group=0 -C "$root/layout" -cf "dist/defib-$version-image-$machine.tar" .
@@ -182,13 +182,13 @@ image() {
 
 musl_for_arm
 echo "== building defib for x86-64 and for ARM (about 7 minutes each)"
-# What each machine is called in Rust, and in Debian and among containers.
+# Each architecture as RUST_NAME:DEBIAN_AND_OCI_NAME.
 machines=(x86_64:amd64 aarch64:arm64)
 targets=("${machines[@]/%:*/-unknown-linux-musl}")
 rustup target add "${targets[@]}"
 cargo build --profile dist --locked -p defib "${targets[@]/#/--target=}"
 
-echo "== packing"
+echo "== packaging"
 rm -rf dist
 mkdir dist
 shared_files "$built/x86_64-unknown-linux-musl/dist/defib" "$work/shared"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs the package of dist/ as a person would: on a fresh Debian with real systemd, beside the lab's real control plane, with the
-# commands that the documents show. Then it upgrades, removes and purges the package, and loads and runs the container image.
-# Takes the program defib-lab. Needs root. Nothing stays but the fresh Debian, in the cache.
+# Installs the package from dist/ with the documented commands, on a fresh Debian with real systemd next to the lab's
+# control plane. Then upgrades, removes and purges the package, and loads and runs the container image.
+# The argument is the defib-lab binary. Requires root. Only the cached Debian root filesystem is left behind.
 # shellcheck disable=SC2016 # Commands in single quotes run on the test machine, or belong to apt.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -20,10 +20,10 @@ booted=
 clean_up() {
   local ended=$?
   [ -z "$machine" ] || [ -n "$booted" ] || cat "$work/boot.log" >&2
-  # At this signal the machine shuts down.
+  # SIGTERM shuts the machine down.
   [ -z "$machine" ] || { kill "$machine" && wait "$machine"; } 2> /dev/null || true
   "$lab" down > /dev/null 2>&1 || true
-  # Where no systemd has started this, nspawn and podman leave their cgroups.
+  # On a host without systemd, nspawn and podman leave their cgroups behind.
   find /sys/fs/cgroup/{,*/}{payload,supervisor,libpod_parent} -depth -type d -exec rmdir {} \; 2> /dev/null || true
   rm -rf "$work"
   exit "$ended"
@@ -38,7 +38,7 @@ on_machine() {
     env -i HOME=/root TERM=dumb PATH=/usr/sbin:/usr/bin:/sbin:/bin bash -euo pipefail -c 'cd; sudo() { "$@"; }; eval "$1"' - "$1"
 }
 
-# Takes what phones are sent, at port 9999 beside the machine, and writes it to a file.
+# Receives notifications on port 9999 in the machine's network namespace and writes them to a file.
 inbox='
 import http.server, sys
 class Inbox(http.server.BaseHTTPRequestHandler):
@@ -50,14 +50,14 @@ class Inbox(http.server.BaseHTTPRequestHandler):
         self.wfile.write(b"{\"id\":\"1\"}")
 http.server.HTTPServer(("127.0.0.1", 9999), Inbox).serve_forever()'
 
-# The commands that a section of a document shows.
+# Prints the commands in one section of a document.
 commands_of() { awk -v section="$2" '/^#/ { here = $0 == section } here && sub(/^    /, "")' "$1"; }
 
-# Fails unless a text is among what was printed.
-expect() { grep -qF -- "$1" "$work/printed" || { echo "this is missing in what was printed: $1" >&2; return 1; }; }
+# Fails unless the output contains the given text.
+expect() { grep -qF -- "$1" "$work/printed" || { echo "missing from the output: $1" >&2; return 1; }; }
 
 if [ ! -d "$debian" ]; then
-  step "making a fresh $PRETTY_NAME in $debian, once"
+  step "bootstrapping $PRETTY_NAME in $debian (first run only)"
   mirror=$(apt-get indextargets --format '$(REPO_URI)' "Created-By: Packages" "Codename: $VERSION_CODENAME" | sort | head -n 1)
   mkdir -p "$(dirname "$debian")"
   rm -rf "$debian.new"
@@ -66,13 +66,13 @@ if [ ! -d "$debian" ]; then
   mv "$debian.new" "$debian"
 fi
 
-step "raising a control plane"
+step "starting a control plane"
 "$lab" up > /dev/null 2> "$work/lab.log" || { tail "$work/lab.log" >&2; exit 1; }
 
-step "booting the fresh Debian on the host beside it"
+step "booting a fresh Debian next to the control plane"
 mkdir "$work/home"
 cp "$package" "$lab_folder/talosconfig" "$work/home"
-# The certificates are within, as `talosctl kubeconfig` writes it.
+# Embed the certificates, as `talosctl kubeconfig` does.
 pki() { base64 -w 0 "$lab_folder/pki/$1"; }
 sed -E 's/(certificate-authority|client-certificate|client-key):/\1-data:/g' "$lab_folder/kubeconfig" \
   | sed "s,$lab_folder/pki/kubernetes-ca.crt,$(pki kubernetes-ca.crt),; s,$lab_folder/pki/admin.crt,$(pki admin.crt),;
@@ -95,20 +95,20 @@ done
 booted=yes
 on_machine 'cp /mnt/* . && ! command -v openssl'
 
-step "from the package to the first look, as README.md shows it"
+step "installing the package and running the first check, following README.md"
 began=$SECONDS
 on_machine "$(commands_of README.md '## Install')" 2>&1 | tee "$work/printed"
 expect "HEALTHY"
 [ $((SECONDS - began)) -lt 300 ]
 
-step "somebody is told of a rehearsed outage, and reads its report"
+step "a rehearsed outage sends a notification and produces a report"
 "$lab" exec ops -- python3 -c "$inbox" "$work/printed" 2> /dev/null &
 phone=$!
 : > "$work/printed"
 on_machine '
   for _ in $(seq 100); do if (: > /dev/tcp/127.0.0.1/9999) 2> /dev/null; then exit; fi; sleep 0.1; done; false'
 on_machine 'cp defib.yaml first.yaml'
-# The commands of the document, with the inbox for ntfy.sh.
+# Run the documented commands, with the local inbox in place of ntfy.sh.
 on_machine "$(commands_of docs/configuration.md '## Notifications' | grep -E '^(echo|defib) ' \
   | sed 's,https://ntfy.sh/TOPIC,http://127.0.0.1:9999/topic,')" > "$work/report" 2>&1 || { cat "$work/report" >&2; exit 1; }
 on_machine 'mv first.yaml defib.yaml'
@@ -118,8 +118,8 @@ expect "recovered after"
 cp "$work/report" "$work/printed"
 expect "## Timeline (UTC)"
 
-step "as a service, as docs/configuration.md shows it"
-# The files have the names and places of those that README.md has people make.
+step "installing the service, following docs/configuration.md"
+# Use the same file names and locations as README.md.
 on_machine '
   mkdir pki
   mv kubeconfig pki/
@@ -130,7 +130,7 @@ on_machine '
 on_machine "$(commands_of docs/configuration.md '## Install as a service' | sed '$d')"
 # The last command shows the state, which is unknown until defib has seen the cluster.
 on_machine 'for _ in $(seq 60); do if sudo defib status | grep HEALTHY; then exit; fi; sleep 0.5; done; false'
-# systemd is told every few seconds.
+# defib updates its systemd status every few seconds.
 on_machine 'for _ in $(seq 30); do if systemctl show defib --property=StatusText | grep Healthy; then exit; fi; sleep 0.5; done; false'
 on_machine 'systemctl show defib --property=ActiveState,StatusText,WatchdogUSec; stat -c "%U %a" /etc/defib/defib-talosconfig' \
   | tee "$work/printed"
@@ -144,7 +144,7 @@ on_machine '
   defib status | grep -F "mode ask"
   ls /usr/share/man/man1/defib.1* /usr/share/bash-completion/completions/defib /usr/share/doc/defib'
 
-step "systemd starts a defib anew that stands still"
+step "the systemd watchdog restarts a hung defib"
 on_machine '
   mkdir -p /run/systemd/system/defib.service.d
   printf "[Service]\nWatchdogSec=15\n" > /run/systemd/system/defib.service.d/soon.conf
@@ -177,12 +177,12 @@ on_machine '
   apt-get purge -y defib
   find / -xdev -path /root -prune -o -path /var/lib/apt -prune -o -path /proc -prune -o -iname "*defib*" -print' 2>&1 | tee "$work/printed"
 if sed '1,/Purging/d' "$work/printed" | grep '^/'; then
-  echo "these files are left" >&2
+  echo "purge left these files behind" >&2
   exit 1
 fi
 
-step "a real API server takes deploy/kubernetes.yaml"
-try_object() { # its number in the file, and where it belongs
+step "a real API server accepts deploy/kubernetes.yaml"
+try_object() { # arguments: the object's position in the file, and its API path
   awk -v RS='---\n' "NR == $1" deploy/kubernetes.yaml | "$lab" exec ops -- curl --silent --show-error --fail-with-body \
     --cacert "$lab_folder/pki/kubernetes-ca.crt" --cert "$lab_folder/pki/admin.crt" --key "$lab_folder/pki/admin.key" \
     --header 'Content-Type: application/yaml' --data-binary @- --output "$work/answer" \
@@ -197,6 +197,6 @@ podman=(podman --root "$work/images" --runroot "$work/run" --storage-driver vfs 
 image=$("${podman[@]}" load --quiet --input dist/defib-*-image-amd64.tar | sed 's/.*: //')
 "${podman[@]}" run --rm --network none --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 "$image" rehearse incident-a | tail -n 3
 
-step "the program for ARM runs"
+step "the ARM binary runs"
 qemu-aarch64-static dist/defib-*-linux-arm64 rehearse incident-a | tail -n 3
 step "done"

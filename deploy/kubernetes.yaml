@@ -1,4 +1,5 @@
-# defib in a management cluster: never in a cluster that it watches. docs/configuration.md says how to load the image and the configuration.
+# Runs defib in a management cluster. Never run it in a cluster that it monitors. See docs/configuration.md for how to
+# load the image and the configuration.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: { name: defib }
@@ -10,7 +11,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: { name: defib }
 spec:
-  # One defib watches a cluster. A new one starts after the old one has ended.
+  # Only one defib may monitor a cluster, so the old pod must terminate before the new pod starts.
   replicas: 1
   strategy: { type: Recreate }
   selector: { matchLabels: { app: defib } }
@@ -18,7 +19,7 @@ spec:
     metadata: { labels: { app: defib } }
     spec:
       automountServiceAccountToken: false
-      # If Talos restarts a service for defib, defib waits for the end.
+      # On shutdown, defib waits for any Talos service restart that it started to finish.
       terminationGracePeriodSeconds: 150
       securityContext:
         runAsNonRoot: true

@@ -1,33 +1,33 @@
 #!/usr/bin/env bash
-# Whether the lab of real parts can be raised on this machine. Where it cannot, says why, and what works everywhere. With an
-# argument that is the reason. Asked before anything is built: who learns only then that it was for nothing has waited minutes.
+# Checks whether the lab can run on this host. If not, prints the reason and an alternative that works everywhere.
+# An argument, if given, is used as the reason. Runs before the build so that users do not wait minutes for a failure.
 set -euo pipefail
 
 why=${1:-}
 namespaces=(unshare --mount --net true)
-refused="may not make namespaces: is this a container without privileges?"
+refused="cannot create namespaces (is this an unprivileged container?)"
 if [ -z "$why" ]; then
   if [ "$(uname -s)" != Linux ]; then
-    why="it needs Linux, and this is $(uname -s)"
+    why="Linux is required, but this is $(uname -s)"
   elif [ "$(id -u)" = 0 ]; then
-    "${namespaces[@]}" 2> /dev/null || why="this root $refused"
+    "${namespaces[@]}" 2> /dev/null || why="root $refused"
   elif ! command -v sudo > /dev/null; then
-    why="it needs root for namespaces, cgroups and mounts, and there is no sudo"
+    why="root is required for namespaces, cgroups and mounts, but sudo is not installed"
   elif sudo -n true 2> /dev/null; then
-    sudo -n "${namespaces[@]}" 2> /dev/null || why="the root that sudo gives $refused"
+    sudo -n "${namespaces[@]}" 2> /dev/null || why="root (through sudo) $refused"
   elif [ ! -t 0 ]; then
-    why="it needs root for namespaces, cgroups and mounts, and sudo does not give it without asking, but nobody can be asked here"
+    why="root is required for namespaces, cgroups and mounts, but non-interactive sudo failed and there is no terminal"
   else
-    # The password is asked for now: after minutes of building nobody may sit there any more.
-    echo "== the lab needs root for namespaces, cgroups and mounts: sudo asks whether it may" >&2
+    # Prompt for the password now, because the user may have left by the time the build finishes.
+    echo "== the lab requires root for namespaces, cgroups and mounts; running sudo" >&2
     if ! sudo true; then
-      why="it needs root for namespaces, cgroups and mounts, and sudo does not give it"
+      why="root is required for namespaces, cgroups and mounts, but sudo failed"
     elif ! sudo "${namespaces[@]}" 2> /dev/null; then
-      why="the root that sudo gives $refused"
+      why="root (through sudo) $refused"
     fi
   fi
 fi
 [ -n "$why" ] || exit 0
-echo "the lab of real parts cannot be raised here: $why" >&2
-echo "a modelled outage can be watched on any system, without root: make rehearse" >&2
+echo "cannot start the lab on this host: $why" >&2
+echo "to watch a simulated outage on any system without root, run: make rehearse" >&2
 exit 1

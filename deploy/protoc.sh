@@ -3,5 +3,5 @@
 protox=${XDG_CACHE_HOME:-$HOME/.cache}/defib-tools/bin/protox
 [ ! -x "$protox" ] || exec "$protox" "$@"
 ! command -v protoc > /dev/null || exec protoc "$@"
-echo "protoc is missing: 'make build-tools' provides a replacement, and needs no root" >&2
+echo "protoc not found; run 'make build-tools' to install a replacement (no root required)" >&2
 exit 127

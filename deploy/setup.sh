@@ -1,27 +1,27 @@
 #!/usr/bin/env bash
-# Installs what is missing for one purpose:
+# Installs the missing dependencies for one purpose:
 #
-#   build    a Protocol Buffers compiler. Needs no root, and works on every system
+#   build    a Protocol Buffers compiler. Works on any system without root
 #   lint     shellcheck
-#   lab      what the lab runs: containerd, runc and network tools
-#   judges   what only tests run: Prometheus, Alertmanager, HAProxy, a JSON Schema validator, a browser, npm, pip,
-#            and the programs whose commands defib prints
-#   dist     what makes the packages
-#   install  what tests the packages
+#   lab      lab dependencies: containerd, runc and network tools
+#   judges   test dependencies: Prometheus, Alertmanager, HAProxy, a JSON Schema validator, a browser, npm, pip,
+#            and the tools used in the commands that defib prints
+#   dist     tools for building the packages
+#   install  tools for testing the packages
 #
-# All but `build` install Debian or Ubuntu packages, as root or with sudo. If neither works, the script names them.
+# All but `build` install Debian or Ubuntu packages, as root or with sudo. If neither works, the script lists them.
 set -euo pipefail
 
 purpose=${1:-lab}
 protox_version=0.10.0
-# Says why it cannot go on, and stops.
+# Prints an error and exits.
 fail() {
   [ "$purpose" != lab ] || "$(dirname "$0")/lab-possible.sh" "$1"
   echo "$1" >&2
   exit 1
 }
 
-command -v cargo > /dev/null || { echo "defib needs cargo: install Rust (rustup)" >&2; exit 1; }
+command -v cargo > /dev/null || { echo "cargo not found; install Rust with rustup" >&2; exit 1; }
 
 # Whether there is a compiler that also has the standard definitions, which Debian packages separately.
 has_protoc() {
@@ -35,10 +35,10 @@ has_protoc() {
 
 case $purpose in
   build)
-    command -v cc > /dev/null || fail "defib needs a C compiler: on Debian and Ubuntu, apt-get install build-essential"
+    command -v cc > /dev/null || fail "no C compiler found; on Debian or Ubuntu, run: apt-get install build-essential"
     has_protoc && exit 0
     tools=${XDG_CACHE_HOME:-$HOME/.cache}/defib-tools
-    echo "== protoc is missing: building protox $protox_version, a replacement in Rust, once into $tools" >&2
+    echo "== protoc not found; installing protox $protox_version, a Rust replacement, to $tools (first run only)" >&2
     cargo install --quiet --force --debug --config profile.dev.debug=false --locked --root "$tools" \
       --version "$protox_version" --features bin protox
     exit 0 ;;
@@ -53,13 +53,13 @@ case $purpose in
     packages=(prometheus prometheus-alertmanager python3-jsonschema python3-yaml python3-pip
       systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy) ;;
   lab)
-    needs_go="its etcd and what it has of Talos are built by Go 1.26.6 or newer"
-    command -v go > /dev/null || fail "$needs_go, which is missing"
-    # Asked where the newest Go is needed: an older one fetches that by itself, unless GOTOOLCHAIN forbids it.
+    needs_go="building etcd and the Talos components requires Go 1.26.6 or newer"
+    command -v go > /dev/null || fail "$needs_go, but go was not found"
+    # Check the module that needs the newest Go. An older Go downloads that toolchain unless GOTOOLCHAIN prevents it.
     said=$(cd "$(dirname "$0")/../tests/lab/programs/talos" && go list -m 2>&1) || fail "$needs_go: ${said##*$'\n'}"
     packages=(containerd runc containernetworking-plugins iproute2 nftables iputils-arping openssl) ;;
   *)
-    fail "setup.sh takes build, lint, lab, judges, dist or install" ;;
+    fail "usage: setup.sh [build|lint|lab|judges|dist|install]" ;;
 esac
 
 missing=()
@@ -67,7 +67,7 @@ for package in "${packages[@]}"; do
   [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2> /dev/null || true)" = installed ] || missing+=("$package")
 done
 if [ "$purpose" = judges ]; then
-  # Where the system packages no browser, the dashboard's test is skipped.
+  # The dashboard test is skipped if the distribution has no browser package.
   command -v chromium-headless-shell > /dev/null || command -v chromium > /dev/null || command -v google-chrome > /dev/null \
     || missing+=(chromium-headless-shell)
   command -v npm > /dev/null || missing+=(npm)
@@ -75,14 +75,14 @@ fi
 [ ${#missing[@]} -gt 0 ] || exit 0
 
 if ! command -v apt-get > /dev/null; then
-  fail "these packages are missing, by their Debian names: ${missing[*]}"
+  fail "missing packages (Debian names): ${missing[*]}"
 fi
 if [ "$(id -u)" = 0 ]; then
   as_root=()
 elif command -v sudo > /dev/null; then
   as_root=(sudo)
 else
-  fail "these packages are missing, and only root can install them: apt-get install ${missing[*]}"
+  fail "packages are missing; install them as root with: apt-get install ${missing[*]}"
 fi
 echo "== installing ${missing[*]}"
 "${as_root[@]}" apt-get update -qq
@@ -90,9 +90,9 @@ echo "== installing ${missing[*]}"
 for index in "${!missing[@]}"; do
   [ "${missing[index]}" != chromium-headless-shell ] || [ -n "$(apt-cache policy chromium-headless-shell)" ] || unset 'missing[index]'
 done
-# A service that starts by itself is of no use here: the lab runs a containerd a node.
+# The system-wide services are not needed, because the lab runs one containerd per node.
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" > /dev/null
-# The tests run a Prometheus, an Alertmanager and an HAProxy of their own.
+# The tests start their own Prometheus, Alertmanager and HAProxy.
 for service in prometheus prometheus-alertmanager haproxy; do
   if [[ " ${missing[*]} " = *" $service "* ]] && [ -d /run/systemd/system ]; then
     "${as_root[@]}" systemctl disable --now --quiet "$service"
