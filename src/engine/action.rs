@@ -96,12 +96,13 @@ pub struct ActionParameter {
 pub static ACTION_SPECS: &[ActionSpec] = &[
     ActionSpec {
         name: "collect-evidence",
-        description: "saves the machine's services, containers and logs beside the journal, within 10 s; the next step does not wait for it",
+        description: "saves the node's service list, container list and logs in the journal directory (10 s \
+                      timeout); the next step does not wait for it",
         syntax: ActionSyntax::NoArgs(Action::CollectEvidence),
     },
     ActionSpec {
         name: "restart-service",
-        description: "Talos restarts a service, or starts it if it is stopped",
+        description: "restarts a Talos service, or starts it if it is stopped",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet"],
@@ -112,7 +113,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "start-service",
-        description: "Talos starts a service that is stopped; a service that runs is not changed",
+        description: "starts a stopped Talos service; has no effect on a running service",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet"],
@@ -123,7 +124,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-container",
-        description: "Talos stops the container of a static pod, with a grace period of 10 s; the kubelet starts a new one",
+        description: "stops a static pod's container through Talos, with a 10 s grace period; the kubelet then \
+                      starts a new container",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
             allowed_values: &["kube-apiserver", "kube-vip"],
@@ -134,7 +136,9 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "reclaim-space",
-        description: "saves a snapshot of etcd beside the journal, compacts the history, defragments one member after another, the leader last, and clears the alarm NOSPACE if this freed a fifth of the database; it stops at the first error",
+        description: "saves an etcd snapshot in the journal directory, compacts the keyspace history, defragments \
+                      the members one at a time (the leader last) and disarms the NOSPACE alarm if this freed at \
+                      least a fifth of the database; stops at the first error",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "store",
             allowed_values: &["etcd"],
@@ -146,17 +150,21 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "move-leader",
-        description: "the etcd member that leads hands over to the healthy voter with the newest data; it fails if the member no longer leads",
+        description: "transfers etcd leadership to the most up-to-date healthy voting member; fails if the node's \
+                      member is no longer the leader",
         syntax: ActionSyntax::WithDeadline(|deadline| Action::MoveLeader { to: None, deadline }),
     },
     ActionSpec {
         name: "replace-member",
-        description: "only on an operator's command: compares the data of all members, saves a snapshot of etcd beside the journal, removes this node's member if it is still listed, and lets Talos erase the machine's partition EPHEMERAL (and ETCD, if there is one) and reboot it, so that the member joins again; it stops at the first error; it needs a Talos credential with the role os:admin",
+        description: "compares the data of all members, saves an etcd snapshot in the journal directory and removes \
+                      the node's member if it is still listed. Talos then wipes the EPHEMERAL partition (and the \
+                      ETCD partition, if present) and reboots the node so that it rejoins etcd. Stops at the first \
+                      error. Only an operator can start it, and it requires a Talos credential with the os:admin role",
         syntax: ActionSyntax::WithDeadline(|deadline| Action::ReplaceMember { deadline }),
     },
     ActionSpec {
         name: "reboot-node",
-        description: "Talos reboots the machine; defib also checks that the boot time has changed",
+        description: "reboots the node through Talos and verifies that its boot time changed",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "mode",
             allowed_values: &["default", "powercycle"],
@@ -165,7 +173,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "start-vm",
-        description: "the hypervisor starts the node's VM",
+        description: "starts the node's VM through the hypervisor",
         syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
             operation: VmOperation::Start,
             location: None,
@@ -174,7 +182,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "resume-vm",
-        description: "the hypervisor resumes the node's paused VM",
+        description: "resumes the node's paused VM through the hypervisor",
         syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
             operation: VmOperation::Resume,
             location: None,
@@ -183,7 +191,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "reset-vm",
-        description: "the hypervisor resets the node's VM, as its reset button would",
+        description: "hard-resets the node's VM through the hypervisor",
         syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
             operation: VmOperation::Reset,
             location: None,
@@ -192,7 +200,9 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "prioritise-vm",
-        description: "the hypervisor gives the node's VM the CPU share (cpuunits) 1024, and never more, at once and without a restart; the journal keeps the old value, and `defib history` shows the command that restores it",
+        description: "raises the CPU weight (cpuunits) of the node's VM to 1024 (never higher), effective \
+                      immediately and without a restart; the journal records the old value, and `defib history` \
+                      shows the command that restores it",
         syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
             operation: VmOperation::Prioritise,
             location: None,
@@ -375,12 +385,10 @@ impl Action {
     /// self-explanatory.
     pub fn effect_description(&self) -> Option<&'static str> {
         match self {
-            Action::Vm { operation: VmOperation::Reset, .. } => {
-                Some("It restarts the VM like its reset button, and erases nothing.")
-            }
-            Action::Vm { operation: VmOperation::Start, .. } => Some("It starts the VM."),
-            Action::Vm { operation: VmOperation::Resume, .. } => Some("It resumes the VM."),
-            Action::RebootNode { .. } => Some("It reboots the node."),
+            Action::Vm { operation: VmOperation::Reset, .. } => Some("This hard-resets the VM and erases no data."),
+            Action::Vm { operation: VmOperation::Start, .. } => Some("This starts the VM."),
+            Action::Vm { operation: VmOperation::Resume, .. } => Some("This resumes the VM."),
+            Action::RebootNode { .. } => Some("This reboots the node."),
             _ => None,
         }
     }

@@ -273,7 +273,7 @@ impl ClusterEngine {
         match result {
             Ok(()) => run.phase = RunPhase::Durable,
             Err(reason) => {
-                let text = format!("nothing was started: the journal refused the reservation: {reason}");
+                let text = format!("not started because the run could not be recorded in the journal ({reason})");
                 self.outbox.records.push(JournalRecord::Run {
                     run: run.id.clone(),
                     state: RunOutcome::Withdrawn,
@@ -288,7 +288,7 @@ impl ClusterEngine {
     /// Withdraws an operator's run whose command was not saved, because the reply said that nothing was started.
     fn withdraw_unsaved_run(&mut self) {
         if let Some(run) = self.runs.current.take_if(|run| run.operator.is_some() && !run.is_reserved()) {
-            let text = "nothing was reserved or started: the journal did not take the command".to_owned();
+            let text = "not started because the command could not be recorded in the journal".to_owned();
             self.outbox.records.push(JournalRecord::Run {
                 run: run.id,
                 state: RunOutcome::Withdrawn,

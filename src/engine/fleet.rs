@@ -177,7 +177,7 @@ impl FleetEngine {
             Some(cluster) => match self.slots.find(cluster) {
                 Some(index) => index..index + 1,
                 None => {
-                    self.replies.refuse(command.id, format!("there is no cluster {cluster}"));
+                    self.replies.refuse(command.id, format!("there is no cluster named {cluster}"));
                     return;
                 }
             },

@@ -369,7 +369,7 @@ impl IncidentTracker {
             if !persists {
                 let state = IncidentState::Closed;
                 let findings = Vec::new();
-                let text = "over: nothing of it is seen since defib restarted".to_owned();
+                let text = "resolved (not seen since defib restarted)".to_owned();
                 records.push(JournalRecord::Incident { incident: open.id.clone(), state, root: None, findings, text });
             } else if state_of(&open.id, &open.findings) == unverifiable && self.unverifiable.insert(open.id.clone()) {
                 let incident = open.id.clone();
@@ -410,7 +410,7 @@ impl TrackedIncident {
             records.push(incident_record(&self.current, self.opening_message()));
         }
         self.current.state = IncidentState::Closed;
-        records.push(incident_record(&self.current, format!("over after {}", self.describe_duration(now))));
+        records.push(incident_record(&self.current, format!("resolved after {}", self.describe_duration(now))));
         self.dirty_since = None;
         self.urgent = false;
     }

@@ -171,9 +171,9 @@ pub enum UnknownCause {
 impl fmt::Display for UnknownCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownCause::Unauthorized(detail) => write!(f, "defib's credential was refused: {detail}"),
-            UnknownCause::LocalError(detail) => write!(f, "on defib's side: {detail}"),
-            UnknownCause::NoCredential => f.write_str("it takes connections; no credential is configured to ask it"),
+            UnknownCause::Unauthorized(detail) => write!(f, "defib's credential was rejected ({detail})"),
+            UnknownCause::LocalError(detail) => write!(f, "the probe failed on defib's host ({detail})"),
+            UnknownCause::NoCredential => f.write_str("no credential is configured (the port is open)"),
             UnknownCause::Unreadable(detail) => f.write_str(detail),
         }
     }
@@ -275,16 +275,16 @@ impl fmt::Display for ProbeFailure {
         match self {
             ProbeFailure::Refused => f.write_str("connection refused"),
             ProbeFailure::Reset => f.write_str("connection closed"),
-            ProbeFailure::Unreachable => f.write_str("no route to it"),
+            ProbeFailure::Unreachable => f.write_str("no route to host"),
             ProbeFailure::Timeout(TimeoutStage::Connect) => f.write_str("connection timed out"),
             ProbeFailure::Timeout(TimeoutStage::Handshake) => f.write_str("TLS handshake timed out"),
             ProbeFailure::Timeout(TimeoutStage::Response) => f.write_str("response timed out"),
-            ProbeFailure::Tls { detail, .. } => write!(f, "TLS: {detail}"),
-            ProbeFailure::TooLarge => f.write_str("the answer is too large"),
-            ProbeFailure::Malformed(detail) => write!(f, "unreadable answer: {detail}"),
-            ProbeFailure::Protocol(detail) => write!(f, "broken answer: {detail}"),
+            ProbeFailure::Tls { detail, .. } => write!(f, "TLS error ({detail})"),
+            ProbeFailure::TooLarge => f.write_str("response too large"),
+            ProbeFailure::Malformed(detail) => write!(f, "malformed response ({detail})"),
+            ProbeFailure::Protocol(detail) => write!(f, "protocol error ({detail})"),
             ProbeFailure::Status { code, detail } if detail.is_empty() => write!(f, "status {code}"),
-            ProbeFailure::Status { code, detail } => write!(f, "status {code}: {detail}"),
+            ProbeFailure::Status { code, detail } => write!(f, "status {code} ({detail})"),
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The binary's `playbook` module handles the YAML, its errors and its lint.
 
+pub mod outcome;
 pub(crate) mod repair;
 
 use std::time::Duration;
@@ -125,9 +126,8 @@ impl Verification {
         self.cleared.iter().map(|rule| rule.finding_key(node))
     }
 
-    /// Returns the titles of those findings, quoted.
+    /// Describes the state that a successful run reaches, such as `cp1 now has CPU priority`.
     pub fn describe(&self, node: &NodeName) -> String {
-        let quoted = |rule: &&DiagnosisRule| format!("\"{}\"", rule.render_title(&[node]));
-        self.cleared.iter().map(quoted).collect::<Vec<_>>().join(" and ")
+        outcome::describe_resolved(&self.cleared, node)
     }
 }

@@ -68,21 +68,23 @@ impl fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             UnknownReason::NotConfigured(probe) => match probe.config_keys() {
-                Some(key) => write!(f, "defib.yaml has no {key}"),
-                None => write!(f, "defib does not check {}", probe.noun()),
+                Some(key) => write!(f, "defib.yaml is missing {key}"),
+                None => write!(f, "defib does not monitor {}", probe.noun()),
             },
             UnknownReason::NotObserved(probe) => write!(f, "defib has not checked {} yet", probe.noun()),
             UnknownReason::Stale { probe, age } => {
                 let limit = HumanDuration(probe.max_age());
                 write!(f, "defib last checked {} {} ago (limit {limit})", probe.noun(), HumanDuration(*age))
             }
-            UnknownReason::ObserverSide { probe, cause } => write!(f, "{}: {cause}", probe.noun()),
-            UnknownReason::Failed { probe, failure } => write!(f, "{}: {failure}", probe.noun()),
-            UnknownReason::SingleSample(probe) => write!(f, "defib must check {} twice, and did so once", probe.noun()),
-            UnknownReason::Pending(evidence) => write!(f, "seen, but not for long enough yet: {evidence}"),
-            UnknownReason::MissingData(probe, detail) => write!(f, "{}: {detail}", probe.noun()),
-            UnknownReason::OnNode(node, cause) => write!(f, "{node}: {cause}"),
-            UnknownReason::Undetermined(reason) => reason.fmt(f),
+            UnknownReason::ObserverSide { probe, cause } => write!(f, "cannot check {} because {cause}", probe.noun()),
+            UnknownReason::Failed { probe, failure } => write!(f, "{failure} while checking {}", probe.noun()),
+            UnknownReason::SingleSample(probe) => write!(f, "defib needs a second sample of {}", probe.noun()),
+            UnknownReason::Pending(evidence) => write!(f, "not confirmed yet ({evidence})"),
+            UnknownReason::OnNode(node, cause) => match **cause {
+                UnknownReason::Failed { .. } => write!(f, "{cause} on {node}"),
+                _ => write!(f, "on {node}, {cause}"),
+            },
+            UnknownReason::MissingData(_, reason) | UnknownReason::Undetermined(reason) => reason.fmt(f),
         }
     }
 }
@@ -301,7 +303,10 @@ mod tests {
         let cause = UnknownReason::NotConfigured(ProbeKind::EtcdStatus).on_node(&"cp2".to_owned());
         let reason =
             reason!("{node} booted {age} ago ({why}), {left} left", node, age, left = 3_usize, why = cause.clone());
-        assert_eq!(reason.to_string(), "cp1 booted 2m40s ago (cp2: defib.yaml has no `etcd` or `talos`), 3 left");
+        assert_eq!(
+            reason.to_string(),
+            "cp1 booted 2m40s ago (on cp2, defib.yaml is missing `etcd` or `talos`), 3 left"
+        );
         let values: Vec<_> = reason.values().collect();
         assert_eq!(values[1], ("age", &MessageValue::Time(age)));
         assert_eq!(values[3], ("why", &MessageValue::Unknown(cause)));

@@ -6,7 +6,7 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "another-apiserver-ready",
-    description: "the API server of another node is ready and can take over",
+    description: "the API server on another node is ready and can take over",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -26,10 +26,10 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let mut others = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
     match others.find(|node| ctx.view.is_apiserver_ready(node)) {
-        Some(other) => Ok(reason!("{other}'s API server is ready", other)),
+        Some(other) => Ok(reason!("the API server on {other} is ready", other)),
         None => {
             let reason = reason!(
-                "defib knows of no ready API server except {node}'s, and this playbook needs another one",
+                "this playbook requires a ready API server on a node other than {node}, and defib has found none",
                 node = ctx.target_node
             );
             CHECK.block(reason, ctx.wait_for_probe(PROBE))

@@ -20,15 +20,15 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match ctx.view.get::<ApiserverStatus>(ctx.target_node) {
-        Ok(facts) if facts.ready => Ok(reason!("{node}'s API server is ready", node = ctx.target_node)),
+        Ok(facts) if facts.ready => Ok(reason!("the API server on {node} is ready", node = ctx.target_node)),
         Ok(_) => {
             let reason =
-                reason!("{node}'s API server is not ready, and this playbook needs it", node = ctx.target_node);
+                reason!("this playbook requires the API server on {node}, which is not ready", node = ctx.target_node);
             CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
         Err(cause) => {
             let reason = reason!(
-                "{node}'s API server is not known to be ready, and this playbook needs it: {why}",
+                "this playbook requires the API server on {node}, and its readiness is unknown ({why})",
                 node = ctx.target_node,
                 why = cause
             );

@@ -12,7 +12,11 @@ use crate::safety::proof::PlaybookProof;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: AUTHORITY_GUARD,
-    description: "the mode is `act`, the playbook is allowed for the cluster (`arm`), defib can read all its certificates for the cluster, and there is no pause or maintenance window. An operator who starts or approves the run replaces the mode and `arm`. A kubelet that defib's own interrupted restart left stopped is started in mode `ask`, too. A playbook that erases data runs only if an operator names it and the node. defib's role in Talos allows the action",
+    description: "the mode is `act`, the playbook is allowed for the cluster (`arm`), defib can read all its \
+                  certificates for the cluster, its Talos role permits the action, and no pause or maintenance \
+                  window is active. If an operator starts or approves the run, the mode and `arm` do not apply. If \
+                  an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in `ask` \
+                  mode. A playbook that erases data runs only if an operator specifies both the playbook and the node",
     takes_duration: false,
     required_probes: no_probes,
     evaluate,
@@ -32,7 +36,7 @@ fn check_node_access(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let is_too_weak = |credential: &&CredentialInfo| credential.node_access.is_some_and(|access| access < required);
     let Some(credential) = credentials.iter().find(is_too_weak) else { return Ok(()) };
     let reason = reason!(
-        "defib's talosconfig has the role {has}, and this repair needs {role}",
+        "this repair requires the Talos role {role}, but defib's talosconfig has {has}",
         has = credential.groups.join(", "),
         role = talos::role_name(required)
     );
@@ -45,10 +49,10 @@ fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Bl
     if let Some((pause, unblock_condition)) = blocking_pause {
         let reason = match pause.kind {
             PauseKind::File => reason!(
-                "paused by the file `pause`: {reason}. To resume, delete that file in the journal folder",
+                "paused by the `pause` file ({reason}). To resume, delete that file from the journal directory",
                 reason = pause.reason
             ),
-            _ => reason!("paused by {by}: {reason}", by = pause.by, reason = pause.reason),
+            _ => reason!("paused by {by} ({reason})", by = pause.by, reason = pause.reason),
         };
         return CHECK.block(reason, unblock_condition.clone());
     }
@@ -56,7 +60,8 @@ fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Bl
         let playbook = &ctx.playbook.name;
         let node = ctx.target_node;
         let reason = reason!(
-            "it erases the data of {node}, so only an operator can start it: `defib recover --playbook {playbook} --node {node}`",
+            "this playbook erases the data on {node}, so an operator must start it with `defib recover --playbook \
+             {playbook} --node {node}`",
             node,
             playbook
         );
@@ -65,15 +70,15 @@ fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Bl
     let proof = ctx.playbook.proof;
     let unproven = proof.warning();
     if let Some(operator) = ctx.operator {
-        return Ok(reason!("{by} started it{unproven}", by = operator.by, unproven));
+        return Ok(reason!("started by {by}{unproven}", by = operator.by, unproven));
     }
     if ctx.mode == OperatingMode::Observe {
-        let reason = reason!("the mode is `observe`. Set `mode: ask` or `mode: act` in defib.yaml to allow repairs");
+        let reason = reason!("the mode is `observe`. To allow repairs, set `mode: ask` or `mode: act` in defib.yaml");
         return CHECK.block(reason, UnblockCondition::ModeChange);
     }
     if let Some(unreadable) = ctx.view.unreadable_credential() {
         let reason = reason!(
-            "defib cannot use its {what} certificate ({why}), so it only observes {cluster}",
+            "defib cannot use its {what} certificate ({why}), so it only monitors {cluster}",
             what = unreadable.purpose,
             why = unreadable.reason,
             cluster = ctx.view.cluster
@@ -81,20 +86,21 @@ fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Bl
         return CHECK.block(reason, UnblockCondition::FreshProbe(ProbeKind::Credentials));
     }
     if let Some(run) = &ctx.playbook.repairs {
-        return Ok(reason!("it completes {run}, which was interrupted", run));
+        return Ok(reason!("this run completes the interrupted run {run}", run));
     }
     if !ctx.view.settings.allowed_playbooks.contains(&ctx.playbook.name) {
         let name = &ctx.playbook.name;
         let cluster = ctx.view.cluster;
         let reason = match proof {
             PlaybookProof::LabTested { .. } | PlaybookProof::Harmless => reason!(
-                "{name} is not allowed on {cluster}. To allow it, add it to `arm` of {cluster} in defib.yaml",
+                "{name} is not allowed on {cluster}. To allow it, add it to the `arm` list for {cluster} in defib.yaml",
                 name,
                 cluster
             ),
             PlaybookProof::Unproven => {
                 reason!(
-                    "{name} is not allowed on {cluster}. It was tested only in simulation. To allow it, add it to `arm-unproven` of {cluster} in defib.yaml",
+                    "{name} is not allowed on {cluster} and has been tested only in simulation. To allow it, add it \
+                     to the `arm-unproven` list for {cluster} in defib.yaml",
                     name,
                     cluster
                 )
@@ -103,8 +109,8 @@ fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Bl
         return CHECK.block(reason, UnblockCondition::PlaybookAllowed);
     }
     if ctx.mode == OperatingMode::Ask {
-        let reason = reason!("the mode is `ask`, so an operator must approve it");
+        let reason = reason!("the mode is `ask`, so an operator must approve the repair");
         return CHECK.block(reason, UnblockCondition::Approval);
     }
-    Ok(reason!("the mode is `act`, and the playbook is allowed{unproven}", unproven))
+    Ok(reason!("the mode is `act` and the playbook is allowed{unproven}", unproven))
 }

@@ -6,7 +6,8 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "back-off-remaining",
-    description: "the kubelet waits at least this much longer before it starts the API server again (back-off, read from its log)",
+    description: "at least this much of the API server's restart backoff (CrashLoopBackOff) remains, according to \
+                  the kubelet log",
     takes_duration: true,
     required_probes,
     evaluate,
@@ -23,21 +24,21 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Some(kubelet) if kubelet.is_running() => {}
         Some(kubelet) => {
             let reason = reason!(
-                "the kubelet of {node} is not running ({state}), so there is no back-off to skip",
+                "the kubelet on {node} is not running ({state}), so there is no restart backoff to skip",
                 node = ctx.target_node,
                 state = kubelet.state_name
             );
             return CHECK.block(reason, UnblockCondition::FindingCloses("kubelet-down"));
         }
         None => {
-            let reason = reason!("defib cannot tell whether the kubelet of {node} runs", node = ctx.target_node);
+            let reason = reason!("defib cannot tell whether the kubelet on {node} is running", node = ctx.target_node);
             return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::NodeServices));
         }
     }
     if ctx.view.is_apiserver_running(ctx.target_node) != Some(false) {
         return CHECK.block(
             reason!(
-                "the API server's container on {node} may still run, so there may be no back-off to skip",
+                "the API server container on {node} may still be running, so there may be no restart backoff to skip",
                 node = ctx.target_node
             ),
             UnblockCondition::NodeStateChange,
@@ -46,21 +47,21 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let Some(back_off) = ctx.view.back_off(ctx.target_node) else {
         let lookup = ctx.view.lookup_node(ctx.target_node, ProbeKind::KubeletLog);
         let reason = match lookup.facts() {
-            Some(_) => reason!("the kubelet is not delaying a restart now"),
+            Some(_) => reason!("the API server is not in CrashLoopBackOff"),
             None => lookup.no_facts_reason(ProbeKind::KubeletLog).into(),
         };
         return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::KubeletLog));
     };
     if back_off.remaining >= ctx.duration {
         return Ok(reason!(
-            "{remaining} of the {length} back-off remain",
+            "the {length} restart backoff has {remaining} left",
             remaining = back_off.remaining,
             length = back_off.length
         ));
     }
     CHECK.block(
         reason!(
-            "the kubelet retries in {remaining}. A kubelet restart is worth it only if {asked} or more remain",
+            "the kubelet retries in {remaining}; defib restarts it only if at least {asked} of backoff is left",
             remaining = back_off.remaining,
             asked = ctx.duration
         ),

@@ -10,7 +10,11 @@ use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: BUDGET_GUARD,
-    description: "no limit is reached: the playbook's runs on the node and in the cluster, the node's cooldown, ten minutes after a repair that rebooted a node, or started, resumed or reset a VM; how often such repairs may run on a node and in all clusters together, and five runs in a day on the node without a lasting cure (until an operator acknowledges them). And defib can write its journal",
+    description: "defib can write to its journal and no rate limit has been reached. The limits are the playbook's \
+                  runs per node and per cluster, the node's cooldown, a ten-minute wait after a disruptive repair (a \
+                  node reboot, or a VM start, resume or reset), the number of disruptive repairs per node and across \
+                  all clusters, and five runs per day on a node without a lasting fix (until an operator \
+                  acknowledges them)",
     takes_duration: false,
     required_probes: no_probes,
     evaluate,
@@ -18,11 +22,12 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !ctx.journal_available {
-        let reason = reason!("defib cannot write its journal, so it starts nothing. Check the disk of defib's host");
+        let reason =
+            reason!("defib cannot write to its journal, so it starts no repairs. Check the disk on defib's host");
         return CHECK.block(reason, UnblockCondition::JournalWritable);
     }
     if ctx.playbook.is_read_only() {
-        return Ok(reason!("it changes nothing, so no limit applies"));
+        return Ok(reason!("the playbook is read-only, so no rate limit applies"));
     }
     let budget = ctx.ledger.check_budget(&budget_request(&ctx.view, ctx.playbook, ctx.target_node), ctx.now);
     if budget.exhausted {
@@ -31,7 +36,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match (budget.retry_after, ctx.operator) {
         (None, _) => Ok(budget.reason),
         (Some(_), Some(operator)) if operator.pass_limits => {
-            Ok(reason!("{limits}; {by} overrides this", limits = budget.reason, by = operator.by))
+            Ok(reason!("{limits}; overridden by {by}", limits = budget.reason, by = operator.by))
         }
         (Some(after), _) => CHECK.block(budget.reason, UnblockCondition::At(ctx.now.mono + after)),
     }

@@ -39,7 +39,13 @@ use crate::state::view::{DISK_ERROR_TTL, UnexpectedVipServer};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "curable",
-    description: "defib knows of no fault that this repair cannot fix, such as: the kubelet reports why the API server's pod does not run, the API server crashed with an error that will return, it cannot use an etcd that works, it or etcd gets too little CPU time, the disk has errors, etcd still starts or refuses writes, Proxmox has no quorum, several nodes got the same fault within a minute or most nodes within five, most nodes cannot renew their lease, or another machine has the VIP. Before a reboot, the node's logs must be readable. If the cause of a crash is unknown, a playbook that did not help is not repeated on the node for an hour",
+    description: "defib has found no fault that this repair cannot fix. Examples are a pod error reported by the \
+                  kubelet, an API server crash that would recur, an API server that cannot connect to a healthy \
+                  etcd, CPU starvation of the API server or etcd, disk errors, an etcd that is still starting or \
+                  rejects writes, a Proxmox cluster without quorum, the same fault on several nodes within one \
+                  minute or on most nodes within five, most nodes failing to renew their leases, and another host \
+                  using the VIP. Before a reboot, the node's logs must be readable. If the cause of a crash is \
+                  unknown, a playbook that did not fix the problem is not repeated on that node for an hour",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -65,7 +71,7 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.class() == ActionClass::Harmless {
-        return Ok(reason!("it changes nothing"));
+        return Ok(reason!("the playbook is read-only"));
     }
     check_static_pods_written(ctx)?;
     check_pod_can_run(ctx)?;
@@ -80,7 +86,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_etcd_started(ctx)?;
     shared::check_fault_is_local(ctx)?;
     check_logs_readable(ctx)?;
-    Ok(reason!("defib knows of no fault that this repair cannot fix"))
+    Ok(reason!("defib has found no fault that this repair cannot fix"))
 }
 
 /// Whether the playbook repairs a fault of the API server or its pod.
@@ -110,7 +116,7 @@ fn check_static_pods_written(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     }
     let Some((failure, ago)) = pods_not_written::recent_controller_failure(&ctx.view, node) else { return Ok(()) };
     let reason = reason!(
-        "Talos on {node} cannot write the static pods ({ago} ago: {said}). This repair would not help",
+        "Talos on {node} cannot write the static pod manifests ({said}, {ago} ago). This repair would not fix that",
         node,
         ago,
         said = failure.line
@@ -127,7 +133,7 @@ fn check_pod_can_run(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let message = &problem.message;
     CHECK.block(
         reason!(
-            "the kubelet of {node} {what} ({ago} ago: {said}). This repair would not help",
+            "the kubelet on {node} {what} ({said}, {ago} ago). This repair would not fix that",
             node = ctx.target_node,
             what = description,
             ago,
@@ -164,7 +170,7 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         && view.settings.enabled_probes.contains(&ProbeKind::MachineMetrics)
     {
         let reason =
-            reason!("defib cannot tell whether {node} gets enough CPU time: {why}", node = target_node, why = cause);
+            reason!("defib cannot tell whether {node} has enough CPU time ({why})", node = target_node, why = cause);
         return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::MachineMetrics));
     }
     let healthy_members = view.nodes().iter().filter(|node| view.is_etcd_serving(node) && !is_starved(node)).count();
@@ -178,7 +184,8 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     match starved_node {
         Some(node) => {
             let reason = reason!(
-                "{node} gets too little CPU time, so the API server of {patient} may crash again. Give {node} a larger share of its host, or limit the other VMs there",
+                "{node} is starved of CPU, so the API server on {patient} may crash again. Raise the CPU priority of \
+                 {node}, or limit the other VMs on its host",
                 node,
                 patient = target_node
             );
@@ -199,7 +206,7 @@ fn check_crash_not_persistent(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let cause = match view.apiserver_exit(node) {
         Some((ContainerExit { cause, log_line: message, .. }, ago)) if cause.is_persistent() => {
             let reason = reason!(
-                "the API server of {node} {what} ({ago} ago: {said}). It will crash again until you fix that",
+                "the API server on {node} {what} ({said}, {ago} ago). It will keep crashing until that is fixed",
                 node,
                 what = cause.description(),
                 ago,
@@ -215,7 +222,8 @@ fn check_crash_not_persistent(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     // A restart that did not help before will not help now.
     let Some(ago) = ctx.ledger.last_failure_age(view.cluster, node, playbook, ctx.now) else { return Ok(()) };
     let reason = reason!(
-        "{playbook} did not help on {node} {ago} ago, and the cause of the crash is unknown. Read the API server's log",
+        "{playbook} did not fix the problem on {node} {ago} ago, and the cause of the crash is unknown. Check the \
+         API server log",
         playbook,
         node,
         ago
@@ -232,7 +240,8 @@ fn check_etcd_access(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     match ctx.view.store.etcd_access.last_failure_age(node, ctx.view.now) {
         Some(ago) => CHECK.block(
             reason!(
-                "the API server of {node} could not use etcd {ago} ago, although etcd worked. This repair would not help. Check its client certificate for etcd, and port 2379",
+                "the API server on {node} could not connect to etcd {ago} ago, although etcd was healthy. This \
+                 repair would not fix that. Check the API server's etcd client certificate and port 2379",
                 node,
                 ago
             ),
@@ -250,7 +259,7 @@ fn check_etcd_writable(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let alarms = [("NOSPACE", &no_space::RULE), ("CORRUPT", &corrupt::RULE)];
     let raised = alarms.into_iter().find(|(alarm, _)| ctx.view.alarm(alarm).is_some());
     let Some((alarm, rule)) = raised else { return Ok(()) };
-    let reason = reason!("etcd refuses writes (alarm {alarm}), so no API server can start", alarm);
+    let reason = reason!("etcd is rejecting writes ({alarm} alarm), so no API server can start", alarm);
     CHECK.block(reason, UnblockCondition::FindingCloses(rule.name))
 }
 
@@ -262,13 +271,15 @@ fn check_kubelets_can_write(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         return Ok(());
     }
     if let Some(remaining) = node_leases_stopped::remaining_grace_period(&ctx.view) {
-        let reason = reason!("an API server is ready again, and most nodes have not renewed their lease yet");
+        let reason = reason!("an API server is ready again, but most nodes have not renewed their leases yet");
         return CHECK.block(reason, UnblockCondition::At(ctx.view.now + remaining));
     }
     let Ok(Some(leases)) = node_leases_stopped::stopped_leases(&ctx.view) else { return Ok(()) };
     CHECK.block(
         reason!(
-            "{stopped} of {moved} nodes have not renewed their lease for {still_for}, although an API server is ready. This repair would not help. Check the kubelets' certificates and the API address that they use",
+            "{stopped} of {moved} nodes have not renewed their leases for {still_for}, although an API server is \
+             ready. This repair would not fix that. Check the kubelet certificates and the API server address that \
+             the kubelets use",
             stopped = leases.stopped,
             moved = leases.active,
             still_for = leases.stopped_for
@@ -288,7 +299,9 @@ fn needs_hypervisor_quorum(ctx: &CheckContext<'_>) -> bool {
 fn check_hypervisor_quorum(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     if needs_hypervisor_quorum(ctx) && ctx.view.get::<HypervisorHost>(ctx.target_node).is_ok_and(|host| host.no_quorum)
     {
-        let reason = reason!("Proxmox has no quorum, and would refuse this order. On a host: `pvecm status`");
+        let reason = reason!(
+            "the Proxmox cluster has no quorum and would reject this request. Run `pvecm status` on a Proxmox host"
+        );
         return CHECK.block(reason, UnblockCondition::FindingCloses(no_quorum::RULE.name));
     }
     Ok(())
@@ -299,7 +312,8 @@ fn check_etcd_started(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     // A replaced member loses its data anyway.
     let stops_etcd = ctx.disruption().etcd && !ctx.playbook.is_manual_only();
     if (stops_etcd || targets_apiserver_pod(ctx)) && voter_state::is_starting(&ctx.view, node) {
-        let reason = reason!("etcd on {node} still starts, or waits for a leader. This repair would not help", node);
+        let reason =
+            reason!("etcd on {node} is still starting or waiting for a leader. This repair would not fix that", node);
         return CHECK.block(reason, UnblockCondition::FindingCloses(member_waiting::RULE.name));
     }
     Ok(())
@@ -316,7 +330,7 @@ fn check_logs_readable(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     };
     let Some(kind) = required_probes(ctx).into_iter().map(|(_, kind)| kind).find(is_unreadable) else { return Ok(()) };
     let reason = reason!(
-        "defib cannot read a log of {node} ({why}). It may show a fault that a reboot makes worse",
+        "defib cannot read a log on {node} ({why}), so it cannot rule out a fault that a reboot would make worse",
         node,
         why = view.unknown_reason(node, kind)
     );
@@ -344,9 +358,9 @@ fn check_node_disks(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Block
     } else {
         UnblockCondition::At(ctx.view.now + (DISK_ERROR_TTL - ago))
     };
-    let hint = if error.persistent { ". Repair the disk, then reboot the node yourself" } else { "" };
+    let hint = if error.persistent { ". Repair the disk, then reboot the node manually" } else { "" };
     let reason = reason!(
-        "the disk {device} of {node} has errors ({ago} ago: {line}){way_out}",
+        "disk {device} on {node} has errors ({line}, {ago} ago){way_out}",
         device = error.device,
         node,
         ago,
@@ -365,7 +379,7 @@ fn check_unverified_disk_errors(ctx: &CheckContext<'_>, node: &NodeName) -> Resu
         return Ok(());
     }
     let reason = reason!(
-        "a received log line says that the disk {device} of {node} has errors ({ago} ago: {line})",
+        "a forwarded log line reports errors on disk {device} on {node} ({line}, {ago} ago)",
         device = error.device,
         node,
         ago,
@@ -383,9 +397,9 @@ fn check_no_vip_conflict(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     }
     match ctx.view.unexpected_vip_server() {
         Some(UnexpectedVipServer { is_cluster_node, description }) => {
-            let hint = if is_cluster_node { "" } else { ". Find out which machine it is" };
+            let hint = if is_cluster_node { "" } else { ". Find out which host is using the VIP" };
             CHECK.block(
-                reason!("{is}. This repair would not help{way_out}", is = description, way_out = hint),
+                reason!("{is}. This repair would not fix that{way_out}", is = description, way_out = hint),
                 ctx.wait_for_probe(ProbeKind::Vip),
             )
         }

@@ -8,7 +8,8 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "etcd-data-sound",
-    description: "etcd reports neither the alarm CORRUPT nor NOSPACE, at least one member answers, and no disk of the node is known to be full",
+    description: "etcd has no CORRUPT or NOSPACE alarm, at least one member responds, and no disk on the node is \
+                  known to be full",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -29,7 +30,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let filesystems = ctx.view.filesystems(ctx.target_node).unwrap_or_default();
     if let Some(full) = filesystems.iter().find(|filesystem| disk_full::is_full(&ctx.view, filesystem)) {
         let reason = reason!(
-            "a disk of {node} is full: {disk}",
+            "a disk on {node} is full ({disk})",
             node = ctx.target_node,
             disk = disk_low::describe_free_space(full)
         );
@@ -37,10 +38,10 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let responding = ctx.view.nodes().iter().filter(|node| ctx.view.get::<EtcdStatus>(node).is_ok()).count();
     if responding == 0 {
-        let reason = reason!("no member of etcd answers");
+        let reason = reason!("no etcd member is responding");
         return CHECK.block(reason, ctx.wait_for_probe(PROBE));
     }
-    Ok(reason!("{asked} members of etcd answer and report no alarm", asked = responding))
+    Ok(reason!("no etcd member reports an alarm ({asked} checked)", asked = responding))
 }
 
 /// Fails `check` if any etcd member reports this alarm.
@@ -51,6 +52,6 @@ pub(super) fn check_no_alarm(
     finding: &'static str,
 ) -> Result<(), Blocker> {
     let Some(members) = ctx.view.alarm(alarm) else { return Ok(()) };
-    let reason = reason!("the {alarm} alarm of etcd names {members}", alarm, members);
+    let reason = reason!("etcd has a {alarm} alarm for {members}", alarm, members);
     check.block(reason, UnblockCondition::FindingCloses(finding))
 }

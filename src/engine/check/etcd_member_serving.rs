@@ -6,7 +6,7 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "etcd-member-serving",
-    description: "etcd on the node answers a read that needs quorum",
+    description: "etcd on the node serves linearizable reads, which require quorum",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -20,12 +20,12 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.view.is_etcd_serving(ctx.target_node) {
-        return Ok(reason!("etcd on {node} answers reads", node = ctx.target_node));
+        return Ok(reason!("etcd on {node} is serving reads", node = ctx.target_node));
     }
     let lookup = ctx.view.lookup_node(ctx.target_node, PROBE);
     let cause = lookup.no_facts_reason(PROBE);
     CHECK.block(
-        reason!("etcd on {node} does not answer reads: {why}", node = ctx.target_node, why = cause),
+        reason!("a read from etcd on {node} did not succeed ({why})", node = ctx.target_node, why = cause),
         ctx.wait_for_probe(PROBE),
     )
 }

@@ -9,7 +9,7 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "etcd-not-corrupt",
-    description: "every member of etcd answers, and none reports the alarm CORRUPT",
+    description: "every etcd member responds and none reports a CORRUPT alarm",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -25,11 +25,12 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_no_alarm(ctx, &CHECK, "CORRUPT", corrupt::RULE.name)?;
     match ctx.view.nodes().iter().find(|node| ctx.view.get::<EtcdStatus>(node).is_err()) {
         Some(unresponsive) => {
-            let reason = reason!("defib cannot read etcd's status on {mute}", mute = unresponsive);
+            let reason = reason!("defib cannot read the etcd status on {mute}", mute = unresponsive);
             CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
-        None => {
-            Ok(reason!("{asked} members of etcd answer and report no corrupt data", asked = ctx.view.nodes().len()))
-        }
+        None => Ok(reason!(
+            "all etcd members respond and none reports data corruption ({asked} checked)",
+            asked = ctx.view.nodes().len()
+        )),
     }
 }

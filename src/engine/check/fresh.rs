@@ -6,7 +6,8 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "fresh",
-    description: "every answer that this decision needs is recent enough (*valid for* in the list of probes)",
+    description: "every probe result that this decision depends on is recent enough (see *valid for* in the list of \
+                  probes)",
     takes_duration: false,
     required_probes: no_probes,
     evaluate,
@@ -33,5 +34,5 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             }
         }
     }
-    Ok(reason!("{asked} answers, the oldest {oldest} old", asked = count, oldest))
+    Ok(reason!("all probe results are recent ({asked} checked, oldest {oldest})", asked = count, oldest))
 }

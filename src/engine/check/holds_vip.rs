@@ -7,7 +7,7 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "holds-vip",
-    description: "the node holds the virtual address (VIP)",
+    description: "the node holds the VIP",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -26,7 +26,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return CHECK.block(reason!("defib cannot tell which node holds the VIP"), ctx.wait_for_probe(ProbeKind::Vip));
     };
     if holder != ctx.target_node {
-        let reason = reason!("{holder} holds the VIP, not {node}", holder, node = ctx.target_node);
+        let reason = reason!("the VIP is on {holder}, not on {node}", holder, node = ctx.target_node);
         return CHECK.block(reason, UnblockCondition::NotApplicable);
     }
     Ok(reason!("{holder} holds the VIP", holder))

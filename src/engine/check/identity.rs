@@ -23,7 +23,9 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "identity",
-    description: "the right machine answers at the node's address: its host name, certificate and etcd member are the node's own, no other node's address leads to it, and no other machine answered there within five minutes",
+    description: "the expected node responds at the configured address. Its hostname, certificate and etcd member ID \
+                  match, no other node's address points to it, and no other host has responded at that address in \
+                  the last five minutes",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -45,11 +47,11 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     if ctx.playbook.class() == ActionClass::Harmless {
-        return Ok(reason!("it changes nothing"));
+        return Ok(reason!("the playbook is read-only"));
     }
     if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
         let reason = reason!(
-            "before defib changes {patient}, Talos must show that this is the right machine. Set `talos` in defib.yaml",
+            "defib must verify the identity of {patient} through Talos before changing it. Set `talos` in defib.yaml",
             patient = target_node
         );
         return CHECK.block(reason, UnblockCondition::OperatorChange);
@@ -60,7 +62,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         && vm.unverified
     {
         let reason = reason!(
-            "only `vm` in defib.yaml says that VM {id} is {patient}: defib has not seen the UUID of {patient} yet. If you are sure, act on {host} yourself",
+            "defib has not seen {patient}'s UUID yet, so it cannot verify that VM {id} (`vm` in defib.yaml) is \
+             {patient}. If you are sure, repair the VM manually on {host}",
             id = vm.id,
             patient = target_node,
             host = vm.host
@@ -71,14 +74,15 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Ok(identity) => identity,
         Err(_) if acts_via_hypervisor(ctx) => {
             return Ok(reason!(
-                "{patient} does not answer, and its hypervisor knows its VM by number",
+                "{patient} is not responding, so defib identifies its VM by the VM ID",
                 patient = target_node
             ));
         }
         Err(cause) => {
             return CHECK.block(
                 reason!(
-                    "before defib changes {patient}, Talos must show that this is the right machine, and it does not answer: {why}",
+                    "defib must verify the identity of {patient} through Talos before changing it, but could not \
+                     ({why})",
                     patient = target_node,
                     why = cause
                 ),
@@ -87,7 +91,11 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
     };
     check_identity_matches(ctx, identity)?;
-    Ok(reason!("{machine} answers at the address of {patient}", machine = identity.host_name, patient = target_node))
+    Ok(reason!(
+        "the host at {patient}'s address identifies as {machine}",
+        machine = identity.host_name,
+        patient = target_node
+    ))
 }
 
 /// Checks that no node that the step involves has an address that leads to another machine.
@@ -100,13 +108,13 @@ fn check_addresses_not_swapped(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         let Ok(identity) = view.get::<MachineIdentity>(node) else { continue };
         if !identity.matches_node(node) && (node == target_node || identity.matches_node(target_node) || all_nodes) {
             let hint = if view.nodes().iter().any(|node| identity.matches_node(node)) {
-                "correct the nodes' addresses in defib.yaml. Two may be swapped"
+                "correct the node addresses in defib.yaml (two may be swapped)"
             } else {
-                "give the node the host name and the address of its machine in defib.yaml"
+                "correct the node's name or address in defib.yaml"
             };
             return CHECK.block(
                 reason!(
-                    "{machine} answers at the address of {node}; {way_out}",
+                    "the host at {node}'s address identifies as {machine}; {way_out}",
                     machine = identity.host_name,
                     node,
                     way_out = hint
@@ -124,7 +132,7 @@ fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) ->
     let target_node = ctx.target_node;
     if let Some(duplicate) = view.nodes().iter().find(|node| *node != target_node && identity.matches_node(node)) {
         let reason = reason!(
-            "{patient} and {twin} have the same host name. Give each machine its own",
+            "{patient} and {twin} have the same hostname. Give each node a unique hostname",
             patient = target_node,
             twin = duplicate
         );
@@ -132,7 +140,7 @@ fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) ->
     }
     if !identity.has_matching_certificate() {
         let reason = reason!(
-            "the machine at the address of {patient} has a certificate for {machine}. Correct the address in defib.yaml",
+            "the host at {patient}'s address has a certificate for {machine}. Correct the address in defib.yaml",
             patient = target_node,
             machine = identity.certificate_name
         );
@@ -144,7 +152,8 @@ fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) ->
         && talos_id != etcd_id
     {
         let reason = reason!(
-            "Talos on {patient} reports etcd member {own}, but member {other} answers at its address. Correct the address in defib.yaml",
+            "Talos on {patient} reports etcd member {own}, but member {other} responds at that address. Correct the \
+             address in defib.yaml",
             patient = target_node,
             own = format!("{talos_id:x}"),
             other = format!("{etcd_id:x}")
@@ -155,7 +164,8 @@ fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) ->
         let ago = view.now.since(*at);
         if ago < IDENTITY_MISMATCH_WINDOW {
             let reason = reason!(
-                "{other} answered at the address of {patient} {ago} ago. The address may be a load balancer's, or move between machines",
+                "{other} responded at {patient}'s address {ago} ago. The address may be a load balancer or a \
+                 floating IP",
                 other = other_machine,
                 patient = target_node,
                 ago

@@ -11,7 +11,7 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static RUNNING_CHECK: SafetyCheck = SafetyCheck {
     name: "kube-vip-runs",
-    description: "kube-vip runs on the node",
+    description: "kube-vip is running on the node",
     takes_duration: false,
     required_probes,
     evaluate: evaluate_running,
@@ -19,7 +19,7 @@ pub(crate) static RUNNING_CHECK: SafetyCheck = SafetyCheck {
 
 pub(crate) static ABSENT_CHECK: SafetyCheck = SafetyCheck {
     name: "no-kube-vip",
-    description: "the node has no kube-vip container, so Talos manages the virtual address (VIP)",
+    description: "the node has no kube-vip container, so Talos manages the VIP",
     takes_duration: false,
     required_probes,
     evaluate: evaluate_absent,
@@ -38,7 +38,7 @@ fn is_kube_vip(container: &&PodContainer) -> bool {
 fn node_containers<'a>(ctx: &CheckContext<'a>, check: &'static str) -> Result<&'a [PodContainer], Blocker> {
     let listed = ctx.view.get::<Vec<PodContainer>>(ctx.target_node).map(Vec::as_slice);
     listed.map_err(|cause| {
-        let reason = reason!("defib cannot list the containers on {node}: {why}", node = ctx.target_node, why = cause);
+        let reason = reason!("defib cannot list the containers on {node} ({why})", node = ctx.target_node, why = cause);
         Blocker { check, reason, unblock_condition: ctx.wait_for_probe(PROBE) }
     })
 }
@@ -51,11 +51,11 @@ fn evaluate_running(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let kube_vip: Vec<&PodContainer> = node_containers(ctx, RUNNING_CHECK.name)?.iter().filter(is_kube_vip).collect();
     if kube_vip.iter().any(|container| container.running) {
-        return Ok(reason!("kube-vip runs on {node}", node));
+        return Ok(reason!("kube-vip is running on {node}", node));
     }
     if kube_vip.is_empty() {
         return RUNNING_CHECK.block(
-            reason!("{node} has no kube-vip, so this playbook does not apply", node),
+            reason!("{node} has no kube-vip container, so this playbook does not apply", node),
             UnblockCondition::NotApplicable,
         );
     }
@@ -64,7 +64,7 @@ fn evaluate_running(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 
 fn evaluate_absent(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match ctx.view.settings.vip_provider {
-        Some(VipProvider::Talos) => return Ok(reason!("`vip-provider` says that Talos manages the VIP")),
+        Some(VipProvider::Talos) => return Ok(reason!("Talos manages the VIP, according to `vip-provider`")),
         Some(_) => {
             let reason = reason!("`vip-provider` is not talos, so this playbook does not apply");
             return ABSENT_CHECK.block(reason, UnblockCondition::NotApplicable);
@@ -72,10 +72,10 @@ fn evaluate_absent(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         None => {}
     }
     match node_containers(ctx, ABSENT_CHECK.name)?.iter().find(is_kube_vip) {
-        None => Ok(reason!("{node} has no kube-vip, so Talos manages the VIP", node = ctx.target_node)),
+        None => Ok(reason!("{node} has no kube-vip container, so Talos manages the VIP", node = ctx.target_node)),
         Some(_) => {
             let reason = reason!(
-                "kube-vip manages the VIP on {node}, not Talos, so this playbook does not apply",
+                "the VIP on {node} is managed by kube-vip instead of Talos, so this playbook does not apply",
                 node = ctx.target_node
             );
             ABSENT_CHECK.block(reason, UnblockCondition::NotApplicable)

@@ -11,7 +11,8 @@ use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "member-lost",
-    description: "all other members of etcd answer and agree that the node's member is no longer in etcd, or the alarm CORRUPT names it alone",
+    description: "all other etcd members respond and agree that the node's member was removed, or that it is the \
+                  only member with a CORRUPT alarm",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -50,28 +51,29 @@ pub(super) fn confirm_member_lost(
         reports.push((status, list));
     }
     let member_ids = |list: &EtcdMembers| list.members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
-    let Some((_, first_list)) = reports.first() else { return Err(reason!("etcd has no other member")) };
+    let Some((_, first_list)) = reports.first() else { return Err(reason!("etcd has no other members")) };
     let listed = member_ids(first_list);
     if reports.iter().any(|(_, list)| member_ids(list) != listed) {
-        return Err(reason!("the other members of etcd list different members"));
+        return Err(reason!("the other etcd members disagree on the member list"));
     }
     let peer_ids: BTreeSet<u64> = reports.iter().map(|(status, _)| status.member_id).collect();
     if peer_ids.len() != peers.len() || !peer_ids.is_subset(&listed) {
-        return Err(reason!("the other members of etcd are not the ones that they list"));
+        return Err(reason!("the IDs of the other etcd members do not match their member list"));
     }
     let reported_id = view.get::<EtcdStatus>(target_node).ok().map(|status| status.member_id);
     let remaining_ids: Vec<u64> = listed.difference(&peer_ids).copied().collect();
     match (remaining_ids.as_slice(), reported_id) {
         ([], None) => Ok(reason!(
-            "{peers} list {listed} members of etcd, without this node's",
+            "this node is not in the etcd member list reported by {peers} (member count {listed})",
             peers = join_names(&peers),
             listed = listed.len()
         )),
-        ([], Some(id)) => {
-            Err(reason!("it answers as member {id}, which the other members do not list", id = join_hex_ids(&[id])))
-        }
+        ([], Some(id)) => Err(reason!(
+            "this node reports member ID {id}, which is not in the other members' list",
+            id = join_hex_ids(&[id])
+        )),
         ([id], Some(reported)) if reported != *id => Err(reason!(
-            "it answers as member {other}, but the other members list {id}",
+            "this node reports member ID {other}, but the other members list {id}",
             other = join_hex_ids(&[reported]),
             id = join_hex_ids(&[*id])
         )),
@@ -82,20 +84,24 @@ pub(super) fn confirm_member_lost(
                 .map(Option::unwrap_or_default)
                 .collect();
             match alarmed.into_iter().collect::<Vec<u64>>().as_slice() {
-                [] => Err(reason!("the other members of etcd list it and report no corrupt data")),
+                [] => {
+                    Err(reason!("this node is still an etcd member, and the other members report no data corruption"))
+                }
                 [alarmed_id] if alarmed_id == id => {
-                    Ok(reason!("the CORRUPT alarm names this node's member {id} alone", id = join_hex_ids(&[*id])))
+                    Ok(reason!("only this node's member {id} has a CORRUPT alarm", id = join_hex_ids(&[*id])))
                 }
                 alarmed_ids => Err(reason!(
-                    "the CORRUPT alarm names {named}, not this node's member {id} alone",
+                    "the CORRUPT alarm is for {named}, but this playbook requires that only this node's member {id} \
+                     has it",
                     named = join_hex_ids(alarmed_ids),
                     id = join_hex_ids(&[*id])
                 )),
             }
         }
-        (unknown_ids, _) => {
-            Err(reason!("etcd has {several} members that defib.yaml does not name", several = unknown_ids.len() - 1))
-        }
+        (unknown_ids, _) => Err(reason!(
+            "the etcd member list does not match the nodes in defib.yaml ({several} extra)",
+            several = unknown_ids.len() - 1
+        )),
     }
 }
 

@@ -14,7 +14,8 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "memory-suffices",
-    description: "the API server and etcd were not OOM-killed twice within 10 minutes, nor twice since this playbook ran on the node within the last hour. Kills before the machine got more memory do not count",
+    description: "the API server and etcd were not OOM-killed twice within 10 minutes, or twice since a run of this \
+                  playbook on the node in the last hour. OOM kills from before a memory increase do not count",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -75,7 +76,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     Ok(match (last_run_ago, &kills) {
         (None, _) => {
-            reason!("{playbook} did not run on {node} within {within}", playbook, node, within = AFTER_RUN_WINDOW)
+            reason!("{playbook} has not run on {node} in the last {within}", playbook, node, within = AFTER_RUN_WINDOW)
         }
         (Some(_), None) => reason!(
             "defib cannot tell whether {process} was OOM-killed ({why})",
@@ -83,7 +84,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             why = view.unknown_reason(node, PROBE)
         ),
         (Some(_), Some(_)) => reason!(
-            "{process} was OOM-killed {times} times since the last run",
+            "{process} has not been OOM-killed repeatedly since the last run (kill count {times})",
             process = killed_processes(&since_run),
             times = since_run.len()
         ),
@@ -103,7 +104,7 @@ fn killed_processes(kills: &[(&OomKill, Duration)]) -> String {
 /// Formats the RSS of the last killed process as a sentence suffix.
 fn size_suffix(kills: &[(&OomKill, Duration)]) -> String {
     match kills.last() {
-        Some((kill, _)) if kill.rss_bytes > 0 => format!(", last at {} MiB", kill.rss_bytes / MIB),
+        Some((kill, _)) if kill.rss_bytes > 0 => format!(", most recently at {} MiB", kill.rss_bytes / MIB),
         _ => String::new(),
     }
 }

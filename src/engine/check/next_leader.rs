@@ -11,7 +11,9 @@ use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "another-voter-fit",
-    description: "the node's etcd member is the leader, and another voter can take over: it follows this leader, answers reads, is at most 1000 entries behind, and has enough CPU, memory and disk speed",
+    description: "the node's etcd member is the leader, and another voting member can take over. That member follows \
+                  this leader, serves reads, is at most 1000 entries behind, and has enough CPU, memory and disk \
+                  performance",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -32,7 +34,7 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match choose_next_leader(&ctx.view, ctx.target_node) {
         Ok(successor) => {
-            Ok(reason!("{node} is etcd's leader, and {heir} can take over", node = ctx.target_node, heir = successor))
+            Ok(reason!("{node} is the etcd leader and {heir} can take over", node = ctx.target_node, heir = successor))
         }
         Err(reason) => {
             let unblock_condition = match ctx.view.get::<EtcdStatus>(ctx.target_node) {
@@ -68,7 +70,7 @@ pub(crate) fn choose_next_leader<'a>(
 ) -> Result<&'a NodeName, ReasonMessage> {
     let leader = view.get::<EtcdStatus>(target_node)?;
     if !is_leader(leader) {
-        return Err(reason!("{patient} is not etcd's leader", patient = target_node));
+        return Err(reason!("{patient} is not the etcd leader", patient = target_node));
     }
     let mut best: Option<(u64, &NodeName)> = None;
     let mut rejected = Vec::new();
@@ -78,13 +80,13 @@ pub(crate) fn choose_next_leader<'a>(
                 best = Some((status.applied_index, node));
             }
             Ok(_) => {}
-            Err(rejection) => rejected.push(reason!("{node}: {why}", node, why = rejection)),
+            Err(rejection) => rejected.push(reason!("{node} is ruled out because {why}", node, why = rejection)),
         }
     }
     match best {
         Some((_, node)) => Ok(node),
-        None if rejected.is_empty() => Err(reason!("{patient} is the only voter of etcd", patient = target_node)),
-        None => Err(reason!("no other member of etcd can take over: {unfit}", unfit = rejected)),
+        None if rejected.is_empty() => Err(reason!("{patient} is the only voting etcd member", patient = target_node)),
+        None => Err(reason!("no other etcd member can take over; {unfit}", unfit = rejected)),
     }
 }
 
@@ -98,20 +100,24 @@ fn check_candidate<'a>(
         return Err(reason!("it is a learner"));
     }
     if status.leader != leader.member_id || status.cluster_id != leader.cluster_id {
-        return Err(reason!("it does not follow the same leader"));
+        return Err(reason!("it follows a different leader"));
     }
     if status.corrupt_members().next().is_some() {
-        return Err(reason!("{finding}", finding = corrupt::RULE.name));
+        return Err(reason!("it has the finding {finding}", finding = corrupt::RULE.name));
     }
     if !view.is_etcd_serving(node) {
-        return Err(reason!("it does not answer reads"));
+        return Err(reason!("it is not serving reads"));
     }
     if status.applied_index.saturating_add(MAX_LAG_ENTRIES) < leader.applied_index {
-        return Err(reason!("{behind} entries behind", behind = leader.applied_index - status.applied_index));
+        return Err(reason!("it is {behind} entries behind", behind = leader.applied_index - status.applied_index));
     }
     for rule in DISQUALIFYING_FINDINGS.iter().filter_map(|name| diagnosis::find_rule(name)) {
         if let RuleVerdict::Raised(evidence) = (rule.assess)(view, &FindingSubject::Node(node.clone()), true) {
-            return Err(reason!("{finding}: {evidence}", finding = rule.name, evidence = evidence.text));
+            return Err(reason!(
+                "it has the finding {finding} ({evidence})",
+                finding = rule.name,
+                evidence = evidence.text
+            ));
         }
     }
     Ok(status)

@@ -9,7 +9,8 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "no-ready-apiserver",
-    description: "no API server of the cluster is ready. While one is, people can use the API, and the others may return by themselves",
+    description: "no API server in the cluster is ready. While at least one is ready, the Kubernetes API is \
+                  available and the other API servers may recover without a repair",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -25,7 +26,7 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     if is_vip_ready(view) {
-        let reason = reason!("other API servers work, and this playbook runs only if none does");
+        let reason = reason!("another API server is ready, and this playbook runs only when none is ready");
         return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
     for node in view.nodes() {
@@ -33,13 +34,13 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         let ready = view.is_apiserver_ready(node);
         if ready && node == ctx.target_node {
             let unblock_condition = UnblockCondition::FindingCloses(ctx.playbook.trigger.finding.name);
-            return CHECK.block(reason!("{node}'s API server is ready again", node), unblock_condition);
+            return CHECK.block(reason!("the API server on {node} is ready again", node), unblock_condition);
         }
         if ready {
             let (suffix, unblock_condition) = match view.back_off(ctx.target_node) {
                 Some(back_off) => (
                     reason!(
-                        "; {node}'s starts again in {remaining}",
+                        "; the API server on {node} restarts in {remaining}",
                         node = ctx.target_node,
                         remaining = back_off.remaining
                     ),
@@ -48,7 +49,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 None => (reason!(""), UnblockCondition::NodeStateChange),
             };
             let reason = reason!(
-                "{node}'s API server is ready, and this playbook runs only if none is{back}",
+                "the API server on {node} is ready, and this playbook runs only when none is ready{back}",
                 node,
                 back = suffix
             );
@@ -57,18 +58,21 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         if let Some(cause) = lookup.unknown_reason(PROBE)
             && !matches!(lookup, ProbeLookup::NotConfigured)
         {
-            return CHECK.block(reason!("{node}: {why}", node, why = cause), UnblockCondition::FreshProbe(PROBE));
+            return CHECK.block(
+                reason!("the readiness of the API server on {node} is unknown ({why})", node, why = cause),
+                UnblockCondition::FreshProbe(PROBE),
+            );
         }
         if let Some(failure) = lookup.failure()
             && failure.is_inconclusive()
         {
             let reason = reason!(
-                "{node}'s API server answers, but defib cannot tell whether it is ready: {failure}",
+                "the API server on {node} responds, but its readiness is unknown ({failure})",
                 node,
                 failure = failure.to_string()
             );
             return CHECK.block(reason, UnblockCondition::FreshProbe(PROBE));
         }
     }
-    Ok(reason!("none of {servers} API servers is ready", servers = view.nodes().len()))
+    Ok(reason!("no API server is ready ({servers} checked)", servers = view.nodes().len()))
 }

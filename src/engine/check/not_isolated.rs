@@ -9,7 +9,8 @@ use crate::state::view::ClusterView;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "not-isolated",
-    description: "defib's own network works: a network check address (`canaries`) or some server answers",
+    description: "defib has network connectivity, because a network check address (`canaries`) or at least one \
+                  server responds",
     takes_duration: false,
     required_probes: no_probes,
     evaluate,
@@ -26,23 +27,25 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let etcd_serves = view.nodes().iter().any(|node| view.is_etcd_serving(node));
     if etcd_serves && unreachable > view.voter_count().saturating_sub(view.quorum()) {
         let reason = reason!(
-            "{mute} nodes do not answer defib although etcd has quorum: defib's own network is probably broken",
+            "etcd has quorum although {mute} of the nodes cannot be reached, so defib has probably lost network \
+             connectivity",
             mute = unreachable
         );
         return CHECK.block(reason, UnblockCondition::FindingCloses("machine-unreachable"));
     }
     if view.fleet.any_responds {
-        return Ok(reason!("a network check address or another cluster answers"));
+        return Ok(reason!("a network check address or another cluster is reachable"));
     }
     let responses = count_responses(view);
     if responses > 0 {
-        return Ok(reason!("{answers} probes are answered", answers = responses));
+        return Ok(reason!("{answers} of defib's probes got a response", answers = responses));
     }
     let reason = match view.fleet.network_checks {
-        0 => reason!("nothing answers defib. Its own network is probably down"),
+        0 => reason!("no probe gets a response, so defib has probably lost network connectivity"),
         canaries => {
             reason!(
-                "nothing answers defib, nor any network check address (of {canaries}). Its own network is probably down",
+                "no node and no network check address ({canaries} configured) responds, so defib has probably lost \
+                 network connectivity",
                 canaries
             )
         }

@@ -8,7 +8,8 @@ use crate::reason::{ReasonMessage, UnknownReason, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "not-starved",
-    description: "the hypervisor gives the node enough CPU time. A restart would make a slow node slower",
+    description: "the node gets enough CPU time from its hypervisor. A restart would slow down a CPU-starved node \
+                  even more",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -27,11 +28,11 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Ok(starvation) => {
             let (percent, clear_threshold) = starvation.percent_and_clear_limit(view);
             if percent < clear_threshold {
-                return Ok(reason!("{node} gets enough CPU time", node));
+                return Ok(reason!("{node} has enough CPU time", node));
             }
-            let format_percent = |percent: f64| format!("{percent:.0} %");
+            let format_percent = |percent: f64| format!("{percent:.0}%");
             let reason = reason!(
-                "{what} on {node} is {percent}, and must fall below {clear}",
+                "{what} on {node} is {percent} and must drop below {clear}",
                 what = starvation.metric_name(),
                 node,
                 percent = format_percent(percent),
@@ -41,7 +42,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         Err(_) if !view.settings.enabled_probes.contains(&PROBE) => Ok(UnknownReason::NotConfigured(PROBE).into()),
         Err(cause) => {
-            let reason = reason!("defib cannot tell whether {node} gets enough CPU time: {why}", node, why = cause);
+            let reason = reason!("defib cannot tell whether {node} has enough CPU time ({why})", node, why = cause);
             CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
     }

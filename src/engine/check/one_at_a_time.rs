@@ -11,7 +11,8 @@ use crate::safety::ledger::UNVERIFIED_STEP_WAIT;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "one-at-a-time",
-    description: "no other repair runs in the cluster or waits for its result, and no kubelet is stopped because defib's restart was interrupted. In all clusters together, at most one repair takes a node down",
+    description: "no other repair in the cluster is running or being verified, and no kubelet was left stopped by an \
+                  interrupted restart. At most one disruptive repair runs at a time across all clusters",
     takes_duration: false,
     required_probes: no_probes,
     evaluate,
@@ -28,13 +29,14 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         if let Some(age) = unverified
             && age < wait
         {
-            let reason = reason!("defib restarted during a repair {age} ago and does not know its result", age);
+            let reason =
+                reason!("defib restarted during a repair {age} ago, and the result of that repair is unknown", age);
             return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (wait - age)));
         }
     }
     check_no_kubelet_left_stopped(ctx)?;
     if ctx.playbook.class() >= ActionClass::Disruptive && ctx.view.fleet.disruption_in_progress {
-        let reason = reason!("a repair takes a node of another cluster down");
+        let reason = reason!("a disruptive repair is in progress in another cluster");
         return CHECK.block(reason, UnblockCondition::RunEnds);
     }
     match ctx.other_run {
@@ -43,7 +45,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             let reason = reason!("{playbook} is running on {node} ({id})", playbook, node, id);
             CHECK.block(reason, UnblockCondition::RunEnds)
         }
-        _ => Ok(reason!("no other repair is running")),
+        _ => Ok(reason!("no other repair is in progress")),
     }
 }
 
@@ -61,7 +63,8 @@ fn check_no_kubelet_left_stopped(ctx: &CheckContext<'_>) -> Result<(), Blocker> 
     match ctx.view.nodes().iter().find(is_left_stopped) {
         Some(node) => {
             let reason = reason!(
-                "the kubelet of {node} is stopped since defib's restart was interrupted. defib starts it first",
+                "an interrupted restart by defib left the kubelet on {node} stopped, so defib starts that kubelet \
+                 first",
                 node
             );
             CHECK.block(reason, UnblockCondition::FindingCloses(kubelet_left_stopped::RULE.name))

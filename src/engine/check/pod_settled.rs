@@ -7,7 +7,8 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "pod-settled",
-    description: "the API server's manifest on the node has not changed for this long. A kubelet restart during a change can leave the pod stuck",
+    description: "the API server's static pod manifest on the node has not changed for this long. Restarting the \
+                  kubelet during a change can leave the pod stuck",
     takes_duration: true,
     required_probes,
     evaluate,
@@ -19,16 +20,16 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let Some(pod) = ctx.view.apiserver_pod(ctx.target_node) else {
-        let reason = reason!("defib has seen no API server pod on {node}", node = ctx.target_node);
+        let reason = reason!("defib has not seen an API server pod on {node}", node = ctx.target_node);
         return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::NodeContainers));
     };
     let age = ctx.view.now.since(pod.since);
     if age >= ctx.duration {
-        return Ok(reason!("the API server's manifest has not changed for {age}", age));
+        return Ok(reason!("the API server manifest has not changed for {age}", age));
     }
     CHECK.block(
         reason!(
-            "defib first saw the API server's current manifest {age} ago, and waits {asked} after a change",
+            "defib first saw the current API server manifest {age} ago and waits {asked} after a change",
             age,
             asked = ctx.duration
         ),

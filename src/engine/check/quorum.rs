@@ -23,7 +23,8 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "quorum",
-    description: "etcd keeps quorum during the repair. If it has none, defib touches only a node whose etcd is proven dead",
+    description: "etcd keeps quorum during the repair. Without quorum, defib repairs only a node on which etcd is \
+                  confirmed to be down",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -52,11 +53,11 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.is_read_only() {
-        return Ok(reason!("it changes nothing"));
+        return Ok(reason!("the playbook is read-only"));
     }
     // CPU-starved members lose quorum, and more CPU time restores it.
     if ctx.playbook.only_raises_cpu_share() {
-        return Ok(reason!("it gives the VM more CPU time, and stops no member"));
+        return Ok(reason!("this repair only gives the VM more CPU time and stops no etcd member"));
     }
     check_single_cluster(ctx)?;
     let view = &ctx.view;
@@ -71,7 +72,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     if !ctx.disruption().etcd {
         return Ok(reason!(
-            "{serving} of {configured} voters answer reads, and this repair stops no member",
+            "{serving} of {configured} voting members are serving reads, and this repair stops none of them",
             serving,
             configured
         ));
@@ -89,7 +90,7 @@ fn check_single_cluster(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     if clusters.len() > 1 {
         return CHECK.block(
             reason!(
-                "the members of etcd belong to {clusters} different clusters. Find out first which one has the data",
+                "the etcd members belong to {clusters} different clusters. First find out which cluster has the data",
                 clusters = clusters.len()
             ),
             UnblockCondition::OperatorChange,
@@ -106,15 +107,15 @@ fn prove_member_stopped(ctx: &CheckContext<'_>, serving: usize) -> Result<Option
     if status.failure().is_some_and(|failure| failure.proves_process_down()) {
         let etcd = view.get::<NodeServices>(ctx.target_node).ok().and_then(NodeServices::etcd);
         if etcd.is_some_and(|etcd| !etcd.is_running()) {
-            return Ok(Some(reason!("etcd on {node} does not run anyway", node = ctx.target_node)));
+            return Ok(Some(reason!("etcd on {node} is already down", node = ctx.target_node)));
         }
         if serving == 0 {
             let caveat = if etcd.is_some() {
                 "but Talos reports etcd as running"
             } else {
-                "and Talos does not report whether etcd runs"
+                "and Talos does not report whether etcd is running"
             };
-            let reason = reason!("etcd's port on {node} is closed, {yet}", node = ctx.target_node, yet = caveat);
+            let reason = reason!("the etcd port on {node} is closed, {yet}", node = ctx.target_node, yet = caveat);
             return CHECK.block(reason, UnblockCondition::NodeStateChange);
         }
     }
@@ -128,7 +129,7 @@ fn prove_member_stopped(ctx: &CheckContext<'_>, serving: usize) -> Result<Option
         && !view.is_etcd_serving(ctx.target_node)
     {
         return Ok(Some(reason!(
-            "etcd on {node} does not run anyway: {host} reports the VM as {state}",
+            "etcd on {node} is already down ({host} reports the VM as {state})",
             node = ctx.target_node,
             host = vm.host,
             state = vm.state.to_string()
@@ -141,10 +142,10 @@ fn prove_member_stopped(ctx: &CheckContext<'_>, serving: usize) -> Result<Option
 fn block_without_quorum(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     // A member whose response defib cannot read may still serve other clients.
     if let Some(cause) = voter_state::unknown_quorum_reason(&ctx.view) {
-        let reason = reason!("defib cannot tell whether etcd has quorum: {why}", why = cause);
+        let reason = reason!("defib cannot tell whether etcd has quorum ({why})", why = cause);
         return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::EtcdReadLinearizable));
     }
-    let reason = reason!("etcd has no quorum, and this repair may only run with one");
+    let reason = reason!("etcd has no quorum, which this repair requires");
     CHECK.block(reason, UnblockCondition::FindingCloses(quorum_lost::RULE.name))
 }
 
@@ -153,7 +154,7 @@ fn check_quorum_without_target(ctx: &CheckContext<'_>, serving: usize) -> Result
     let view = &ctx.view;
     let (voters, note) = match count_voters(ctx)? {
         VoterCount::Listed(voters) => (voters, ""),
-        VoterCount::Configured(voters) => (voters, " (defib does not check etcd's member list)"),
+        VoterCount::Configured(voters) => (voters, " (the etcd member list is not monitored)"),
     };
     let quorum = voters / 2 + 1;
     let remaining = serving - usize::from(view.is_etcd_serving(ctx.target_node));
@@ -161,16 +162,17 @@ fn check_quorum_without_target(ctx: &CheckContext<'_>, serving: usize) -> Result
         // Even if all others serve, they are too few: the cluster is small, or has members that are not configured.
         let never_enough = view.nodes().len().saturating_sub(1) < quorum;
         let hint = if !never_enough {
-            "bring back the missing voter first"
+            "restore the missing member first"
         } else if voters > view.nodes().len() {
-            "bring back or remove the voters that defib.yaml does not name"
+            "restore or remove the voting members that are not in defib.yaml"
         } else {
-            "so small a cluster cannot spare one"
+            "a cluster of this size has no failure tolerance"
         };
         let reason = match voters {
-            1 => reason!("{node} is the only etcd member, so defib never takes it down", node = ctx.target_node),
+            1 => reason!("{node} is the only etcd member, so defib never disrupts it", node = ctx.target_node),
             _ => reason!(
-                "without {node} only {without} of {voters} voters work, and quorum needs {quorum}{note}; {way_out}",
+                "disrupting {node} would leave {without} of {voters} voting members healthy, but quorum requires \
+                 {quorum}{note}; {way_out}",
                 node = ctx.target_node,
                 without = remaining,
                 voters,
@@ -187,7 +189,7 @@ fn check_quorum_without_target(ctx: &CheckContext<'_>, serving: usize) -> Result
         return CHECK.block(reason, unblock_condition);
     }
     Ok(reason!(
-        "{without} of {voters} voters work without {node}, quorum needs {quorum}{note}",
+        "{without} of {voters} voting members are healthy without {node}, and quorum requires {quorum}{note}",
         without = remaining,
         voters,
         node = ctx.target_node,
@@ -201,8 +203,10 @@ fn count_voters(ctx: &CheckContext<'_>) -> Result<VoterCount, Blocker> {
     let view = &ctx.view;
     let learner_node = view.nodes().iter().find(|node| view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner));
     if let Some(learner) = learner_node {
-        return CHECK
-            .block(reason!("{learner} is still joining etcd (learner)", learner), UnblockCondition::NodeStateChange);
+        return CHECK.block(
+            reason!("{learner} is still joining etcd as a learner", learner),
+            UnblockCondition::NodeStateChange,
+        );
     }
     if !view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers) {
         return Ok(VoterCount::Configured(view.voter_count()));
@@ -212,21 +216,22 @@ fn count_voters(ctx: &CheckContext<'_>) -> Result<VoterCount, Blocker> {
         |list: &EtcdMembers| list.members.iter().map(|member| (member.id, member.learner)).collect::<BTreeSet<_>>();
     let Some(first) = lists.iter().find(|list| !list.members.is_empty()) else {
         return CHECK.block(
-            reason!("defib could not read etcd's member list"),
+            reason!("defib could not read the etcd member list"),
             UnblockCondition::FreshProbe(ProbeKind::EtcdMembers),
         );
     };
     if lists.iter().any(|list| member_ids(list) != member_ids(first)) {
         return CHECK.block(
             reason!(
-                "the members of etcd list different members. Compare `talosctl -n ADDRESS etcd members` on each node"
+                "the etcd members disagree on the member list. Compare the output of `talosctl -n ADDRESS etcd \
+                 members` for each node"
             ),
             UnblockCondition::OperatorChange,
         );
     }
     if let Some(learner) = first.members.iter().find(|member| member.learner) {
         return CHECK.block(
-            reason!("member {id} is still joining etcd (learner)", id = format!("{:x}", learner.id)),
+            reason!("member {id} is still joining etcd as a learner", id = format!("{:x}", learner.id)),
             UnblockCondition::NodeStateChange,
         );
     }

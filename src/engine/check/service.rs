@@ -12,7 +12,8 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "service",
-    description: "the repair takes down neither the only ready API server nor a working virtual address (VIP) that no other node can take over",
+    description: "the repair does not disrupt the only ready API server, or a working VIP that no other node can \
+                  take over",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -33,12 +34,12 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !affects_service(ctx) {
-        return Ok(reason!("it takes down neither an API server nor the VIP"));
+        return Ok(reason!("this repair does not disrupt an API server or the VIP"));
     }
     let view = &ctx.view;
     let ready_peer = view.nodes().iter().find(|node| *node != ctx.target_node && view.is_apiserver_ready(node));
     if let Some(peer) = ready_peer {
-        return Ok(reason!("{other}'s API server is ready and can take over", other = peer));
+        return Ok(reason!("the API server on {other} is ready and can take over", other = peer));
     }
     if ctx.disruption().apiserver {
         check_apiserver_not_serving(ctx)?;
@@ -60,7 +61,11 @@ fn check_apiserver_not_serving(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         && !matches!(lookup, ProbeLookup::NotConfigured)
     {
         return CHECK.block(
-            reason!("defib cannot tell whether {node}'s API server works: {why}", node = ctx.target_node, why = cause),
+            reason!(
+                "defib cannot tell whether the API server on {node} is ready ({why})",
+                node = ctx.target_node,
+                why = cause
+            ),
             ctx.wait_for_probe(ProbeKind::Apiserver),
         );
     }
@@ -79,15 +84,13 @@ fn check_vip_not_lost(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> 
         return match view.nodes().iter().find(has_vip_certificate) {
             Some(holder) if holder != ctx.target_node => Ok(reason!("{holder} holds the VIP", holder)),
             Some(_) => {
-                let reason = reason!(
-                    "{node} holds the VIP, which works, and no other node can take it over",
-                    node = ctx.target_node
-                );
+                let reason =
+                    reason!("the VIP is working on {node}, and no other node can take it over", node = ctx.target_node);
                 CHECK.block(reason, UnblockCondition::NodeStateChange)
             }
             None => {
                 let reason = reason!(
-                    "the VIP works, {node} may hold it, and no other node can take it over",
+                    "the VIP is working and may be on {node}, and no other node can take it over",
                     node = ctx.target_node
                 );
                 CHECK.block(reason, UnblockCondition::NodeStateChange)
@@ -96,13 +99,15 @@ fn check_vip_not_lost(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> 
     }
     match (lookup, unknown_cause(lookup, ProbeKind::Vip)) {
         (ProbeLookup::NotConfigured, _) => {
-            Ok(reason!("no API server is ready, so nothing is lost (no VIP is configured)"))
+            Ok(reason!("no API server is ready and no VIP is configured, so there is no service to disrupt"))
         }
         (_, Some(cause)) => CHECK.block(
-            reason!("defib cannot tell whether the VIP works: {why}", why = cause),
+            reason!("defib cannot tell whether the VIP is working ({why})", why = cause),
             UnblockCondition::FreshProbe(ProbeKind::Vip),
         ),
-        (_, None) => Ok(reason!("neither an API server nor the VIP works, so nothing is lost")),
+        (_, None) => {
+            Ok(reason!("no API server is ready and the VIP is not working, so there is no service to disrupt"))
+        }
     }
 }
 

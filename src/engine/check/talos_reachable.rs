@@ -6,7 +6,7 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "talos-reachable",
-    description: "the Talos API of the node answers",
+    description: "the node's Talos API is reachable",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -20,11 +20,11 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let kind = ProbeKind::NodeServices;
     let lookup = ctx.view.lookup_node(ctx.target_node, kind);
     if lookup.facts().is_some() {
-        return Ok(reason!("Talos on {node} answers", node = ctx.target_node));
+        return Ok(reason!("the Talos API on {node} is reachable", node = ctx.target_node));
     }
     let cause = lookup.no_facts_reason(kind);
     CHECK.block(
-        reason!("Talos on {node} does not answer: {why}", node = ctx.target_node, why = cause),
+        reason!("defib cannot query the Talos API on {node} ({why})", node = ctx.target_node, why = cause),
         ctx.wait_for_probe(kind),
     )
 }

@@ -30,7 +30,10 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "two-views",
-    description: "before a node is taken down, two independent sources show that it has failed: defib's own probes, Talos on the node, the other members of etcd, its hypervisor. And the node is not the working etcd leader. If the holder of a lost VIP does not answer, its lease, etcd or its hypervisor shows that it is gone",
+    description: "before a disruptive repair, two independent sources confirm that the node has failed, and the node \
+                  is not a healthy etcd leader. The sources are defib's probes, Talos on the node, the other etcd \
+                  members and the hypervisor. If the VIP is unreachable and the node that held it does not respond, \
+                  its lease, etcd or the hypervisor must confirm that the node is down",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -59,7 +62,7 @@ fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
 fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_vip_holder_is_gone(ctx)?;
     if ctx.playbook.class() < ActionClass::Disruptive {
-        return Ok(reason!("it takes no node down"));
+        return Ok(reason!("this repair is not disruptive"));
     }
     let view = &ctx.view;
     let target_node = ctx.target_node;
@@ -73,12 +76,12 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         && let Ok(lost) = confirm_member_lost(view, target_node)
     {
         if view.get::<EtcdStatus>(target_node).is_ok() {
-            return Ok(reason!("{lost}; defib compares the data of all members before it changes anything", lost));
+            return Ok(reason!("{lost}; defib compares the data of all members before making any change", lost));
         }
         return match probe_view(ctx).or_else(|_| talos_view(ctx)) {
             Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
             Err(inconclusive) => block(reason!(
-                "taking {patient} down needs two independent signs of failure, and there is one: {lost}. Other sources: {not}",
+                "two independent sources must confirm that {patient} has failed, but only one does ({lost}); {not}",
                 patient = target_node,
                 lost,
                 not = inconclusive
@@ -86,7 +89,8 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         };
     }
     if is_working_leader(ctx) {
-        let reason = reason!("{patient} is the working etcd leader, so it is not taken down", patient = target_node);
+        let reason =
+            reason!("{patient} is the etcd leader and is serving, so defib does not disrupt it", patient = target_node);
         return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
     let mut verdicts = vec![probe_view(ctx), talos_view(ctx), peer_view(ctx)];
@@ -102,12 +106,13 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
     }
     if failures.len() >= 2 {
-        let note = if has_source(ctx, ProbeKind::HypervisorVm) { "" } else { " (defib does not check the hypervisor)" };
+        let note = if has_source(ctx, ProbeKind::HypervisorVm) { "" } else { " (the hypervisor is not monitored)" };
         return Ok(reason!("{ill}{note}", ill = failures, note));
     }
-    let summary = if failures.is_empty() { reason!("none") } else { reason!("one: {ill}", ill = failures) };
+    let summary =
+        if failures.is_empty() { reason!("none does") } else { reason!("only one does ({ill})", ill = failures) };
     block(reason!(
-        "taking {patient} down needs two independent signs of failure, and there is {seen}. Other sources: {not}",
+        "two independent sources must confirm that {patient} has failed, but {seen}; {not}",
         patient = target_node,
         seen = summary,
         not = inconclusive
@@ -139,7 +144,8 @@ fn check_vip_holder_is_gone(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         return Ok(());
     }
     let reason = reason!(
-        "{holder} held the VIP and does not answer defib, but nothing else shows that it is gone. It may still serve others",
+        "{holder} held the VIP and is not responding to defib, but no other source confirms that it is down. It may \
+         still be serving clients",
         holder
     );
     CHECK.block(reason, UnblockCondition::NodeStateChange)
@@ -173,7 +179,7 @@ fn probe_view(ctx: &CheckContext<'_>) -> ViewVerdict {
             && !failure.is_inconclusive()
         {
             return Ok(reason!(
-                "defib's probe {probe} fails ({failure})",
+                "the {probe} probe fails with \"{failure}\"",
                 probe = kind.name(),
                 failure = failure.to_string()
             ));
@@ -185,8 +191,9 @@ fn probe_view(ctx: &CheckContext<'_>) -> ViewVerdict {
 fn talos_view(ctx: &CheckContext<'_>) -> ViewVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    let services =
-        view.get::<NodeServices>(target_node).map_err(|cause| reason!("no report from Talos ({why})", why = cause))?;
+    let services = view
+        .get::<NodeServices>(target_node)
+        .map_err(|cause| reason!("there is no data from Talos ({why})", why = cause))?;
     for service in services.etcd_and_kubelet().chain(services.runtimes()) {
         if !service.is_running() {
             return Ok(reason!("Talos reports {service} as {state}", service = service.id, state = service.state_name));
@@ -196,7 +203,7 @@ fn talos_view(ctx: &CheckContext<'_>) -> ViewVerdict {
         }
     }
     if view.is_apiserver_running(target_node) == Some(false) {
-        return Ok(reason!("Talos reports the API server's container as stopped"));
+        return Ok(reason!("Talos reports the API server container as stopped"));
     }
     Err(reason!("Talos reports no fault"))
 }
@@ -206,31 +213,31 @@ fn peer_view(ctx: &CheckContext<'_>) -> ViewVerdict {
     let target_node = ctx.target_node;
     let peers = || view.nodes().iter().filter(|node| *node != target_node);
     if peers().count() == 0 {
-        return Err(reason!("etcd has no other member"));
+        return Err(reason!("etcd has no other members"));
     }
     if view.is_etcd_serving(target_node) {
-        return Err(reason!("its etcd works"));
+        return Err(reason!("etcd on the node is serving reads"));
     }
     if let Some(not_serving) = peers().find(|peer| !view.is_etcd_serving(peer)) {
         return Err(reason!(
-            "the other members of etcd cannot tell, because {silent} does not work either",
+            "the other etcd members are inconclusive while {silent} is also failing",
             silent = not_serving
         ));
     }
     if let Some(leader) = view.leader_without_traffic_from(target_node) {
-        return Ok(reason!("etcd on {leader} receives nothing from it", leader));
+        return Ok(reason!("etcd on {leader} receives no traffic from the node", leader));
     }
     for peer in peers() {
         match view.etcd_window(peer).map(|window| window.peer_failures()) {
             Ok(Some(failures)) if failures > 0.0 => {
-                return Ok(reason!("etcd on {peer} cannot reach one member, and all others work", peer));
+                return Ok(reason!("etcd on {peer} cannot reach one member, and all other members are healthy", peer));
             }
             Ok(Some(_)) => {}
-            Ok(None) => return Err(reason!("etcd on {peer} does not report whether it reaches the others", peer)),
-            Err(cause) => return Err(reason!("no report from the other members of etcd ({why})", why = cause)),
+            Ok(None) => return Err(reason!("etcd on {peer} does not report whether it can reach its peers", peer)),
+            Err(cause) => return Err(reason!("there is no data from the other etcd members ({why})", why = cause)),
         }
     }
-    Err(reason!("the other members of etcd reach it"))
+    Err(reason!("the other etcd members can reach the node"))
 }
 
 /// Returns `None` if no hypervisor is configured.
@@ -241,10 +248,12 @@ fn hypervisor_view(ctx: &CheckContext<'_>) -> Option<ViewVerdict> {
     }
     Some(match ctx.view.get::<VirtualMachine>(ctx.target_node) {
         Ok(vm) => match ctx.view.vm_health_problem(ctx.target_node) {
-            Some(symptom) => Ok(reason!("{host} reports that its VM {what}", host = vm.host, what = symptom)),
-            None if vm.cpu_usage().is_some() => Err(reason!("{host} reports that its VM works", host = vm.host)),
-            None => Err(reason!("{host} does not report whether its VM works", host = vm.host)),
+            Some(symptom) => Ok(reason!("{host} reports that the VM {what}", host = vm.host, what = symptom)),
+            None if vm.cpu_usage().is_some() => {
+                Err(reason!("{host} reports that the VM is running normally", host = vm.host))
+            }
+            None => Err(reason!("{host} does not report whether the VM is healthy", host = vm.host)),
         },
-        Err(cause) => Err(reason!("no report from its hypervisor ({why})", why = cause)),
+        Err(cause) => Err(reason!("there is no data from the hypervisor ({why})", why = cause)),
     })
 }

@@ -24,7 +24,11 @@ use crate::state::view::ProbeLookup;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "undisturbed",
-    description: "nobody else works on the node: no service is starting or stopping, its stage in Talos is `running`, Cluster API has not paused it and will not replace it, and its VM is not locked, stopped on purpose or paused by a disk error. Before a node is taken down, the same is true of all nodes, none booted within 5 minutes, and etcd's member list has not changed for 10 minutes",
+    description: "no maintenance is in progress on the node. No service is starting or stopping, the Talos stage is \
+                  `running`, Cluster API has not paused the Machine and is not about to replace it, and the VM is \
+                  not locked, intentionally stopped or paused by an I/O error. Before a disruptive repair, this must \
+                  be true of all nodes, no node may have booted in the last 5 minutes, and the etcd member list must \
+                  be unchanged for 10 minutes",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -71,11 +75,11 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let target_node = ctx.target_node;
     let class = ctx.playbook.class();
     if class == ActionClass::Harmless {
-        return Ok(reason!("it changes nothing"));
+        return Ok(reason!("the playbook is read-only"));
     }
     if ctx.playbook.only_raises_cpu_share() {
         vm_undisturbed::check_vm_undisturbed(ctx, target_node)?;
-        return Ok(reason!("nobody works on the VM of {patient}", patient = target_node));
+        return Ok(reason!("no maintenance is in progress on {patient}'s VM", patient = target_node));
     }
     check_cluster_api(ctx, target_node)?;
     let lookup = view.lookup_node(target_node, ProbeKind::NodeServices);
@@ -85,7 +89,11 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.facts().is_none() && !is_frozen {
         let cause = view.unknown_reason(target_node, ProbeKind::NodeServices);
         return CHECK.block(
-            reason!("defib cannot see what runs on {patient}: {why}", patient = target_node, why = cause),
+            reason!(
+                "defib cannot tell which services are running on {patient} ({why})",
+                patient = target_node,
+                why = cause
+            ),
             UnblockCondition::FreshProbe(ProbeKind::NodeServices),
         );
     }
@@ -109,11 +117,11 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     kinds.retain(|kind| !view.settings.enabled_probes.contains(kind));
     let probes = kinds.into_iter().map(|kind| kind.noun()).collect::<Vec<&str>>().join(", ");
-    let scope = if all_nodes { "anywhere".to_owned() } else { format!("on {target_node}") };
+    let scope = if all_nodes { "in the cluster".to_owned() } else { format!("on {target_node}") };
     if probes.is_empty() {
-        return Ok(reason!("no maintenance is under way {place}", place = scope));
+        return Ok(reason!("no maintenance is in progress {place}", place = scope));
     }
-    Ok(reason!("no maintenance is under way {place} (defib does not check {probes})", place = scope, probes))
+    Ok(reason!("no maintenance is in progress {place} (defib does not monitor {probes})", place = scope, probes))
 }
 
 /// Checks that no service on the node is starting or stopping.
@@ -134,16 +142,23 @@ fn check_cluster_settled(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
         if let Some(uptime) = view.uptime(node)
             && uptime < BOOT_GRACE_PERIOD
         {
-            let reason =
-                reason!("{node} booted {up} ago; defib waits {wait}", node, up = uptime, wait = BOOT_GRACE_PERIOD);
+            let reason = reason!(
+                "{node} booted {up} ago, and defib waits {wait} after a boot",
+                node,
+                up = uptime,
+                wait = BOOT_GRACE_PERIOD
+            );
             return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (BOOT_GRACE_PERIOD - uptime)));
         }
     }
     let Some(changed_at) = view.store.membership.changed_at() else { return Ok(()) };
     let age = view.now.since(changed_at);
     if age < MEMBERSHIP_GRACE_PERIOD {
-        let reason =
-            reason!("etcd's member list changed {age} ago; defib waits {wait}", age, wait = MEMBERSHIP_GRACE_PERIOD);
+        let reason = reason!(
+            "the etcd member list changed {age} ago, and defib waits {wait} after a change",
+            age,
+            wait = MEMBERSHIP_GRACE_PERIOD
+        );
         return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (MEMBERSHIP_GRACE_PERIOD - age)));
     }
     Ok(())
@@ -154,9 +169,9 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
     let NodeService { id, state_name, .. } = service;
     match service.state {
         ServiceState::Stopping => {
-            reason!("{service} on {node} is stopping (Talos state: {state})", service = id, node, state = state_name)
+            reason!("{service} on {node} is stopping (Talos state {state})", service = id, node, state = state_name)
         }
-        _ => reason!("{service} on {node} is starting (Talos state: {state})", service = id, node, state = state_name),
+        _ => reason!("{service} on {node} is starting (Talos state {state})", service = id, node, state = state_name),
     }
 }
 
@@ -170,12 +185,12 @@ fn check_no_maintenance(ctx: &CheckContext<'_>, node: &NodeName, is_frozen: bool
         Ok(BootStage::Booting) if ctx.playbook.only_starts_service() => {}
         Ok(stage) if *stage != BootStage::Running => {
             let reason =
-                reason!("Talos reports the stage of {node} as {stage}; defib waits until it is running", node, stage);
+                reason!("the Talos stage of {node} is {stage}; defib waits until the stage is running", node, stage);
             return CHECK.block(reason, UnblockCondition::NodeStateChange);
         }
         Err(cause) if node == ctx.target_node && !is_frozen && ctx.view.settings.enabled_probes.contains(&kind) => {
             return CHECK.block(
-                reason!("defib cannot tell whether {node} is being upgraded or rebooted: {why}", node, why = cause),
+                reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
                 UnblockCondition::FreshProbe(kind),
             );
         }
@@ -190,27 +205,27 @@ fn check_cluster_api(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Bloc
     let Some((marks, age)) = ctx.view.cluster_api(node) else { return Ok(()) };
     let (mark, unblock_condition) = match (&marks.paused, marks.replacement) {
         (Some(object), _) => (
-            reason!("Cluster API: {what} of {node} is paused. Resume it there to allow repairs", what = object, node),
+            reason!("{what} for {node} is paused in Cluster API. Unpause it to allow repairs", what = object, node),
             UnblockCondition::OperatorChange,
         ),
         (_, Some(MachineReplacement::Deleted)) => {
-            (reason!("Cluster API has deleted the machine of {node}", node), UnblockCondition::OperatorChange)
+            (reason!("Cluster API has deleted the Machine for {node}", node), UnblockCondition::OperatorChange)
         }
         (_, Some(MachineReplacement::Deleting)) => {
-            (reason!("Cluster API is deleting the machine of {node}", node), UnblockCondition::NodeStateChange)
+            (reason!("Cluster API is deleting the Machine for {node}", node), UnblockCondition::NodeStateChange)
         }
         _ if marks.remediating => {
-            (reason!("Cluster API is about to replace the machine of {node}", node), UnblockCondition::NodeStateChange)
+            (reason!("Cluster API is about to replace the Machine for {node}", node), UnblockCondition::NodeStateChange)
         }
         (_, Some(MachineReplacement::Marked)) => (
-            reason!("Cluster API: the machine of {node} is marked for deletion", node),
+            reason!("the Cluster API Machine for {node} is marked for deletion", node),
             UnblockCondition::NodeStateChange,
         ),
         (_, Some(MachineReplacement::Updating)) => {
-            (reason!("Cluster API is updating the machine of {node}", node), UnblockCondition::NodeStateChange)
+            (reason!("Cluster API is updating the Machine for {node}", node), UnblockCondition::NodeStateChange)
         }
         (_, Some(MachineReplacement::Outdated)) => (
-            reason!("Cluster API: the machine of {node} is outdated, and a roll-out will replace it", node),
+            reason!("the Cluster API Machine for {node} is outdated and will be replaced in a rollout", node),
             UnblockCondition::NodeStateChange,
         ),
         (None, None) => return Ok(()),
@@ -219,7 +234,7 @@ fn check_cluster_api(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Bloc
         return CHECK.block(mark, unblock_condition);
     }
     let reason = reason!(
-        "{mark}. That was its last answer, which counts for {hour}: it does not answer now",
+        "{mark}. Cluster API is not responding, so defib uses this last known state for up to {hour}",
         mark,
         hour = CLUSTER_API_TTL
     );

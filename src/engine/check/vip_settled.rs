@@ -7,7 +7,7 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "vip-settled",
-    description: "the virtual address (VIP) moved fewer than 4 times within the last 15 minutes",
+    description: "the VIP moved fewer than 4 times in the last 15 minutes",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -24,10 +24,13 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let count = moves.len();
     // The check passes again when the oldest of the newest `limit` moves is too old to count.
     match moves.iter().rev().nth(limit.saturating_sub(1)) {
-        None => Ok(reason!("the VIP moved {count} times within {within}", count, within)),
+        None => Ok(reason!("the VIP is stable (failover count {count} in the last {within})", count, within)),
         Some(at) => {
-            let reason =
-                reason!("the VIP moved {count} times within {within}. This repair would move it again", count, within);
+            let reason = reason!(
+                "the VIP moved {count} times in the last {within}, and this repair would move it again",
+                count,
+                within
+            );
             CHECK.block(reason, UnblockCondition::At(*at + within))
         }
     }

@@ -13,7 +13,9 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "vm-hangs",
-    description: "the node's VM is frozen: its QEMU answers, it uses less than 1 % of its CPU or at least 98 %, it does not wait for a CPU, its host is not busy, its etcd does not answer, and the other members of etcd cannot reach it",
+    description: "the node's VM is frozen. Its QEMU process responds, its CPU usage is below 1% or at least 98%, it \
+                  is not waiting for CPU, its host is not overloaded, and etcd on the node responds to neither defib \
+                  nor the other members",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -34,32 +36,34 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Ok(vm) => vm,
         Err(cause) => {
             return CHECK.block(
-                reason!("defib cannot see the VM of {patient}: {why}", patient = target_node, why = cause),
+                reason!("the state of {patient}'s VM is unknown ({why})", patient = target_node, why = cause),
                 ctx.wait_for_probe(PROBE),
             );
         }
     };
     check_qemu_responds(ctx, vm)?;
     if view.is_etcd_serving(target_node) {
-        return CHECK
-            .block(reason!("etcd on {patient} works", patient = target_node), UnblockCondition::NodeStateChange);
+        return CHECK.block(
+            reason!("etcd on {patient} is serving reads", patient = target_node),
+            UnblockCondition::NodeStateChange,
+        );
     }
     check_cpu_not_starved(ctx, vm)?;
     check_peers_lost_contact(ctx)?;
     match view.vm_health_problem(target_node) {
         Some(symptom) => {
-            Ok(reason!("{patient} {what}, and its etcd does not answer", patient = target_node, what = symptom))
+            Ok(reason!("{patient} {what}, and etcd on it is not responding", patient = target_node, what = symptom))
         }
         None if vm.cpu_usage().is_none() => {
             let reason = reason!(
-                "{host} does not report whether the VM of {patient} works",
+                "{host} does not report whether {patient}'s VM is healthy",
                 host = vm.host,
                 patient = target_node
             );
             CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
         None => CHECK.block(
-            reason!("{host} reports that the VM of {patient} works", host = vm.host, patient = target_node),
+            reason!("{host} reports that {patient}'s VM is running normally", host = vm.host, patient = target_node),
             UnblockCondition::NodeStateChange,
         ),
     }
@@ -74,7 +78,8 @@ fn check_qemu_responds(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<()
         (VmState::Running, Some(true)) => Ok(()),
         (VmState::Running, Some(false)) => CHECK.block(
             reason!(
-                "the QEMU process of {patient} does not answer {host}, so no reset reaches it. Check the storage of {host}. Then run `qm stop {id}` and `qm start {id}`",
+                "the QEMU process for {patient} on {host} is unresponsive, so the VM cannot be reset. Check the \
+                 storage on {host}, then run `qm stop {id}` and `qm start {id}`",
                 patient = target_node,
                 host,
                 id
@@ -82,12 +87,19 @@ fn check_qemu_responds(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<()
             UnblockCondition::OperatorChange,
         ),
         (VmState::Running, None) => {
-            let reason = reason!("{host} does not report whether the QEMU process of {patient} answers", host, patient = target_node);
+            let reason = reason!(
+                "{host} does not report whether the QEMU process for {patient} is responding",
+                host,
+                patient = target_node
+            );
             CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
         (state, _) => {
             let state = state.to_string();
-            CHECK.block(reason!("{host} reports the VM of {patient} as {state}", host, patient = target_node, state), UnblockCondition::NodeStateChange)
+            CHECK.block(
+                reason!("{host} reports {patient}'s VM as {state}", host, patient = target_node, state),
+                UnblockCondition::NodeStateChange,
+            )
         }
     }
 }
@@ -101,7 +113,7 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
         && pressure >= view.threshold(&PRESSURE_CLEAR_BELOW)
     {
         let reason = reason!(
-            "the VM of {patient} waits for a CPU {pressure} % of the time, so it may only be starved",
+            "{patient}'s VM waits for CPU {pressure}% of the time, so it may be CPU-starved rather than frozen",
             patient = target_node,
             pressure = format_percent(pressure)
         );
@@ -111,14 +123,15 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
     let host = match view.get::<HypervisorHost>(target_node) {
         Ok(host) => host,
         Err(cause) => {
-            let reason = reason!("defib cannot see the host of {patient}: {why}", patient = target_node, why = cause);
+            let reason =
+                reason!("the state of {patient}'s host is unknown ({why})", patient = target_node, why = cause);
             return CHECK.block(reason, ctx.wait_for_probe(kind));
         }
     };
     match host.cpu_percent {
         None => {
             let reason = reason!(
-                "{host} does not report its CPU use, so {patient} may be slow and not frozen",
+                "{host} does not report its CPU usage, so {patient} may be slow rather than frozen",
                 host = host.name,
                 patient = target_node
             );
@@ -126,7 +139,7 @@ fn check_cpu_not_starved(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
         }
         Some(percent) if percent >= view.threshold(&busy::RAISED_ABOVE) => {
             let reason = reason!(
-                "{host} uses {cpu_percent} % of its CPU, so {patient} may be slow and not frozen",
+                "CPU usage on {host} is {cpu_percent}%, so {patient} may be slow rather than frozen",
                 host = host.name,
                 cpu_percent = format_percent(percent),
                 patient = target_node
@@ -150,7 +163,7 @@ fn check_peers_lost_contact(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
             Ok(Some(failures)) if failures > 0.0 => {}
             Ok(Some(_)) => {
                 return CHECK.block(
-                    reason!("etcd on {peer} reaches all other members", peer),
+                    reason!("etcd on {peer} can reach all other members", peer),
                     UnblockCondition::NodeStateChange,
                 );
             }

@@ -14,7 +14,9 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "vm-starved",
-    description: "host-starved is true, the host reports that the node's VM waits for a CPU at least a quarter of the time, the VM has a CPU share (cpuunits) below 1024 and no cpulimit, and nobody lowered a share that defib raised",
+    description: "the host-starved condition is met, the host reports that the node's VM waits for CPU at least a \
+                  quarter of the time, the VM has a CPU weight (cpuunits) below 1024 and no cpulimit, and the weight \
+                  was not lowered after defib raised it",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -33,7 +35,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Ok(vm) => vm,
         Err(cause) => {
             return CHECK.block(
-                reason!("defib cannot see the VM of {patient}: {why}", patient = target_node, why = cause),
+                reason!("the state of {patient}'s VM is unknown ({why})", patient = target_node, why = cause),
                 ctx.wait_for_probe(PROBE),
             );
         }
@@ -41,14 +43,14 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let host = &vm.host;
     let id = vm.id;
     let threshold = view.threshold(&PRESSURE_CLEAR_BELOW);
-    let format_percent = |percent: f64| format!("{percent:.0} %");
+    let format_percent = |percent: f64| format!("{percent:.0}%");
     let pressure = match vm.cpu_pressure() {
         Some(pressure) if pressure >= threshold => format_percent(pressure),
         Some(pressure) => {
             let pressure = format_percent(pressure);
             let threshold = format_percent(threshold);
             let reason = reason!(
-                "the VM of {patient} waits for a CPU {pressure} of the time (needed {least})",
+                "{patient}'s VM waits for CPU only {pressure} of the time (threshold {least})",
                 patient = target_node,
                 pressure,
                 least = threshold
@@ -56,24 +58,19 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             return CHECK.block(reason, UnblockCondition::NotApplicable);
         }
         None => {
-            let reason = reason!(
-                "{host} does not report whether the VM of {patient} waits for a CPU",
-                host,
-                patient = target_node
-            );
+            let reason = reason!("{host} does not report CPU pressure for {patient}'s VM", host, patient = target_node);
             return CHECK.block(reason, ctx.wait_for_probe(PROBE));
         }
     };
     if !matches!((RULE.assess)(view, &FindingSubject::Node(target_node.clone()), true), RuleVerdict::Raised(_)) {
-        return CHECK.block(
-            reason!("{patient} gets enough CPU time", patient = target_node),
-            UnblockCondition::NodeStateChange,
-        );
+        return CHECK
+            .block(reason!("{patient} has enough CPU time", patient = target_node), UnblockCondition::NodeStateChange);
     }
     if let Some(limit) = vm.cpu_limit {
         let limit = limit.to_string();
         let reason = reason!(
-            "VM {id} ({patient}) has a cpulimit of {limit}, so a larger share gives it nothing. Remove the limit: `qm set {id} --delete cpulimit`",
+            "VM {id} ({patient}) has a cpulimit of {limit}, so a higher CPU weight would have no effect. Remove the \
+             limit with `qm set {id} --delete cpulimit`",
             id,
             patient = target_node,
             limit
@@ -82,7 +79,7 @@ fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let units = raisable_cpu_units(ctx, vm)?;
     Ok(reason!(
-        "the VM of {patient} waits for a CPU {pressure} of the time, with a share of {own}",
+        "{patient}'s VM waits for CPU {pressure} of the time (cpuunits {own})",
         patient = target_node,
         pressure,
         own = units
@@ -94,13 +91,16 @@ fn raisable_cpu_units(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<u64
     let target_node = ctx.target_node;
     let max_units = PRIORITY_CPU_UNITS;
     let Some(units) = vm.cpu_units else {
-        let reason =
-            reason!("{host} does not report the CPU share of {patient}", host = vm.host, patient = target_node);
+        let reason = reason!(
+            "{host} does not report the CPU weight (cpuunits) of {patient}'s VM",
+            host = vm.host,
+            patient = target_node
+        );
         return CHECK.block(reason, ctx.wait_for_probe(PROBE));
     };
     if units >= max_units {
         let reason = reason!(
-            "the VM of {patient} has cpuunits {own} already; defib gives {most} at most",
+            "{patient}'s VM already has cpuunits {own}, and defib never sets more than {most}",
             patient = target_node,
             own = units,
             most = max_units
@@ -110,7 +110,8 @@ fn raisable_cpu_units(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<u64
     match ctx.ledger.cpu_share_raise_age(ctx.view.cluster, target_node, ctx.now) {
         Some(ago) => {
             let reason = reason!(
-                "defib gave the VM of {patient} cpuunits {most} {ago} ago, and somebody set {own} since. defib does not change it again",
+                "defib set cpuunits to {most} on {patient}'s VM {ago} ago, and the value has since been changed to \
+                 {own}. defib does not override that change",
                 patient = target_node,
                 most = max_units,
                 ago,

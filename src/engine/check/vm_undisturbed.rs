@@ -24,7 +24,11 @@ pub(super) fn check_vm_undisturbed(ctx: &CheckContext<'_>, node: &NodeName) -> R
     let vm = match ctx.view.get::<VirtualMachine>(node) {
         Ok(vm) => vm,
         Err(cause) if node == ctx.target_node && disrupts => {
-            let reason = reason!("defib cannot see what the hypervisor does with {node}: {why}", node, why = cause);
+            let reason = reason!(
+                "defib cannot tell whether a hypervisor task is running on {node}'s VM ({why})",
+                node,
+                why = cause
+            );
             return CHECK.block(reason, UnblockCondition::FreshProbe(PROBE));
         }
         Err(_) => return Ok(()),
@@ -33,7 +37,8 @@ pub(super) fn check_vm_undisturbed(ctx: &CheckContext<'_>, node: &NodeName) -> R
     let resumes = matches!(ctx.playbook.mutating_step(), Some(Action::Vm { operation: VmOperation::Resume, .. }))
         && vm.state != VmState::Prelaunch;
     if let Some(work) = vm.active_operations().find(|work| !(resumes && work.is_backup())) {
-        let reason = reason!("the VM of {node} on {host}: {what}", node, host = vm.host, what = work.to_string());
+        let reason =
+            reason!("{node}'s VM on {host} is busy because {what}", node, host = vm.host, what = work.to_string());
         return CHECK.block(reason, UnblockCondition::FindingCloses(vm_busy::RULE.name));
     }
     if node != ctx.target_node {
@@ -41,13 +46,16 @@ pub(super) fn check_vm_undisturbed(ctx: &CheckContext<'_>, node: &NodeName) -> R
     }
     match &vm.state {
         VmState::IoError => {
-            let reason =
-                reason!("{host} paused {node} because of a disk error. Repair the storage first", host = vm.host, node);
+            let reason = reason!(
+                "{host} paused {node}'s VM because of an I/O error. Repair the storage first",
+                host = vm.host,
+                node
+            );
             CHECK.block(reason, UnblockCondition::OperatorChange)
         }
         VmState::Unlisted | VmState::Unknown(_) if disrupts => {
             let state = vm.state.to_string();
-            let reason = reason!("{host} reports the state of {node} as {word}", host = vm.host, node, word = state);
+            let reason = reason!("{host} reports {node}'s VM as {word}", host = vm.host, node, word = state);
             CHECK.block(reason, UnblockCondition::FreshProbe(PROBE))
         }
         _ => {
@@ -65,7 +73,8 @@ fn check_ha_not_failed(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<()
         return Ok(());
     }
     let reason = reason!(
-        "HA has given up on VM {vm} ({node}). Reset that first: `ha-manager set vm:{vm} --state disabled`, then the same with `started`",
+        "VM {vm} ({node}) is in the Proxmox HA error state. To clear it, run `ha-manager set vm:{vm} --state \
+         disabled`, then repeat the command with `started`",
         vm = vm.id,
         node = ctx.target_node
     );
@@ -80,12 +89,12 @@ fn check_stop_unintended(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
     let block = |reason| CHECK.block(reason, UnblockCondition::OperatorChange);
     match (&vm.stopped_by, ctx.view.last_stage(node)) {
         (None, _) => {
-            let reason = reason!("{host} does not report who stopped {node}", host, node);
+            let reason = reason!("{host} does not report who stopped {node}'s VM", host, node);
             return CHECK.block(reason, ctx.wait_for_probe(PROBE));
         }
         (Some(VmStopInitiator::User(user)), _) => {
             return block(reason!(
-                "{who} stopped {node} on {host}. Start it there if it should run",
+                "{who} stopped {node}'s VM on {host}. If it should be running, start it manually",
                 who = user,
                 node,
                 host
@@ -93,18 +102,24 @@ fn check_stop_unintended(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
         }
         (Some(VmStopInitiator::HaManager), _) => {
             let command = reason!("`ha-manager set vm:{id} --state started`", id);
-            return block(reason!("HA is told to keep {node} stopped. If it should run: {how}", node, how = command));
+            return block(reason!(
+                "Proxmox HA is configured to keep {node} stopped. If it should be running, run {how}",
+                node,
+                how = command
+            ));
         }
         (Some(VmStopInitiator::Guest), None) => {
             return block(reason!(
-                "defib has not seen {node} run, so somebody may have shut it down. Start it on {host} if it should run",
+                "defib has never seen {node} running, so it may have been shut down intentionally. If it should be \
+                 running, start it on {host}",
                 node,
                 host
             ));
         }
         (Some(VmStopInitiator::Guest), Some(stage)) if !stage.is_normal() => {
             return block(reason!(
-                "Talos on {node} was {stage} before the VM stopped, so somebody wanted it. Start it on {host} if it should run",
+                "the Talos stage of {node} was {stage} before the VM stopped, so the stop was intentional. If it \
+                 should be running, start it on {host}",
                 node,
                 stage,
                 host
@@ -114,7 +129,7 @@ fn check_stop_unintended(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<
     }
     if vm.starts_with_host == Some(false) {
         return block(reason!(
-            "VM {id} ({node}) is set not to start by itself (onboot 0). Start it on {host}",
+            "VM {id} ({node}) is configured not to start automatically (onboot 0). Start it manually on {host}",
             id,
             node,
             host

@@ -75,8 +75,10 @@ impl CommandQueue {
         if self.queued.len() < MAX_QUEUED_COMMANDS {
             self.queued.push(command);
         } else {
-            self.replies
-                .push((command.id, CommandReply::Refused(format!("{MAX_QUEUED_COMMANDS} commands wait already"))));
+            self.replies.push((
+                command.id,
+                CommandReply::Refused(format!("too many commands are queued (limit {MAX_QUEUED_COMMANDS})")),
+            ));
         }
     }
 
@@ -131,14 +133,14 @@ impl CommandQueue {
         self.deferred_replies = waiting;
         self.replies.extend(due.into_iter().map(|(_, id, reply)| match result {
             Ok(()) => (id, reply),
-            Err(reason) => (id, unsaved_reply(&reply, &format!("the journal refused it: {reason}"))),
+            Err(reason) => (id, unsaved_reply(&reply, &format!("the journal write failed ({reason})"))),
         }));
     }
 
     /// Fails all deferred replies because the journal does not respond.
     pub(super) fn fail_deferred_replies(&mut self) {
         let waiting = std::mem::take(&mut self.deferred_replies);
-        let fail = |(_, id, reply)| (id, unsaved_reply(&reply, "the journal does not answer"));
+        let fail = |(_, id, reply)| (id, unsaved_reply(&reply, "the journal is not responding"));
         self.replies.extend(waiting.into_iter().map(fail));
     }
 }
@@ -146,8 +148,10 @@ impl CommandQueue {
 /// Builds the reply to a command that could not be saved.
 fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
     CommandReply::Refused(match reply {
-        CommandReply::Done(text) => format!("{text}, but not saved, because {reason}. It ends when defib restarts"),
-        _ => format!("it could not be saved: {reason}"),
+        CommandReply::Done(text) => {
+            format!("{text}. This was not saved because {reason}, so it lasts only until defib restarts")
+        }
+        _ => format!("the command was not saved because {reason}"),
     })
 }
 
@@ -211,11 +215,11 @@ impl ClusterEngine {
         let now = poll.now;
         let reason = sanitize_text(reason.trim());
         if reason.is_empty() {
-            return Err(CommandReply::Refused("a pause needs a reason".to_owned()));
+            return Err(CommandReply::Refused("a pause requires a reason".to_owned()));
         }
         if duration.is_zero() || duration > MAX_PAUSE {
             return Err(CommandReply::Refused(format!(
-                "a pause lasts at most {}, not {}",
+                "a pause can last at most {} (requested {})",
                 HumanDuration(MAX_PAUSE),
                 HumanDuration(duration)
             )));
@@ -226,8 +230,8 @@ impl ClusterEngine {
         {
             let by = &paused.pause.by;
             let remaining = HumanDuration(paused.ends_at.since(now.mono));
-            let text = format!("{by} paused {} already, for {remaining} more: {}", self.id, paused.pause.reason);
-            return Err(CommandReply::Refused(format!("{text}; resume first where that is to end sooner")));
+            let text = format!("{by} has already paused {} for another {remaining} ({})", self.id, paused.pause.reason);
+            return Err(CommandReply::Refused(format!("{text}; to shorten the pause, resume first")));
         }
         let until = poll.batch.timestamp.after(duration);
         let pause = ClusterPause {
@@ -240,16 +244,16 @@ impl ClusterEngine {
         };
         self.commands.paused = Some(CommandPause { pause, ends_at: now.mono + duration, applied_at: now.mono });
         self.history.ledger.record_pause();
-        let text = format!("{} is paused for {}: nothing is started by itself", self.id, HumanDuration(duration));
+        let text = format!("automatic repairs on {} are paused for {}", self.id, HumanDuration(duration));
         Ok((RecordedCommand::Pause { reason, until, all_clusters }, text))
     }
 
     fn resume(&mut self) -> Result<(RecordedCommand, String), CommandReply> {
         if self.commands.paused.take().is_none() {
             return Err(CommandReply::NothingToDo(match &self.commands.file_pause {
-                Some((file, _)) => format!("{} is paused by {}, and until that is gone", self.id, file.by),
+                Some((file, _)) => format!("{} is paused by {}; delete the file to resume", self.id, file.by),
                 None if self.commands.windows.iter().next().is_some() => {
-                    format!("{} is paused by a maintenance window of the configuration alone", self.id)
+                    format!("{} is paused only by a maintenance window in the configuration", self.id)
                 }
                 None => format!("{} is not paused", self.id),
             }));
@@ -257,7 +261,9 @@ impl ClusterEngine {
         Ok((
             RecordedCommand::Resume,
             match &self.commands.file_pause {
-                Some((file, _)) => format!("the pause of {} by command is over; {} still pauses it", self.id, file.by),
+                Some((file, _)) => {
+                    format!("the manual pause has ended, but {} is still paused by {}", self.id, file.by)
+                }
                 None => format!("{} is no longer paused", self.id),
             },
         ))
@@ -277,13 +283,13 @@ impl ClusterEngine {
         let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);
         let is_exhausted = self.history.ledger.is_exhausted(&self.id, &node, &playbook, now);
         if !is_exhausted && !had_escalated && !had_harm && !needs_ack {
-            return Err(CommandReply::NothingToDo(format!("{playbook} is not exhausted on {node}")));
+            return Err(CommandReply::NothingToDo(format!("there is nothing to acknowledge for {playbook} on {node}")));
         }
         self.history.ledger.acknowledge(playbook.clone(), node.clone(), now);
         let text = if had_harm {
-            format!("defib may act in {} again", self.id)
+            format!("defib can run repairs on {} again", self.id)
         } else {
-            format!("{playbook} may run on {node} again")
+            format!("{playbook} can run on {node} again")
         };
         Ok((RecordedCommand::Ack { playbook, node }, text))
     }
@@ -356,7 +362,7 @@ impl ClusterEngine {
                 return Some(if is_triggered {
                     CommandReply::Blocked(preview())
                 } else {
-                    CommandReply::NothingToDo("no open finding calls for a recovery".to_owned())
+                    CommandReply::NothingToDo("no open finding needs a repair".to_owned())
                 });
             }
         };
@@ -378,7 +384,7 @@ impl ClusterEngine {
     /// Returns a refusal if the request names a node or a playbook that this cluster does not have.
     fn refuse_unknown_names(&self, request: &RecoveryRequest) -> Option<CommandReply> {
         let refused =
-            |noun: &str, name: &str| Some(CommandReply::Refused(format!("there is no {noun} {name} in this cluster")));
+            |noun: &str, name: &str| Some(CommandReply::Refused(format!("this cluster has no {noun} named {name}")));
         if let Some(name) = &request.node
             && !self.settings.nodes.contains(name)
         {

@@ -69,7 +69,7 @@ impl ClusterEngine {
             {
                 let mut evaluation =
                     self.evaluate_playbook(view, playbook, &run.target_node, run.operator.as_ref(), now);
-                let reason = reason!("the trouble that called for it has ended");
+                let reason = reason!("the finding that triggered the run is resolved");
                 evaluation.check_results.blockers =
                     vec![Blocker::not_triggered(reason, UnblockCondition::NodeStateChange)];
                 evaluations.push(evaluation);
@@ -238,7 +238,7 @@ impl ClusterEngine {
         let required = playbook.trigger.open_for;
         if let Some(cause) = &tracked.unknown {
             let reason =
-                reason!("defib cannot tell whether {finding} is still true: {why}", finding = name, why = cause);
+                reason!("defib cannot tell whether {finding} is still active ({why})", finding = name, why = cause);
             return Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
         }
         let open_for = now.mono.since(since);
@@ -251,7 +251,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} has been open for {open}; the playbook waits for {asked}",
+            "{finding} has been open for {open}, and the playbook waits until it has been open for {asked}",
             finding = name,
             open = open_for,
             asked = required
@@ -268,8 +268,11 @@ impl ClusterEngine {
         let Some(clear) = tracked.debouncer.clear_since() else { return };
         let remaining = self.timing(tracked.rule).close_after.saturating_sub(now.mono.since(clear));
         let finding = tracked.rule.name;
-        let reason =
-            reason!("{finding} seems to be over, and closes in {left} unless it returns", finding, left = remaining);
+        let reason = reason!(
+            "{finding} appears to be resolved and closes in {left} unless it recurs",
+            finding,
+            left = remaining
+        );
         results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
     }
 
@@ -281,7 +284,7 @@ impl ClusterEngine {
         let may_be_active = |key: &FindingKey| self.tracked.get(key).is_some_and(TrackedFinding::may_be_active);
         if let Some((run, finding)) = self.history.recent_repairs.find_unconfirmed(&playbook.name, may_be_active) {
             let finding = finding.to_string();
-            let reason = reason!("it is too early to say whether {run} cured {finding}", run, finding);
+            let reason = reason!("it is too early to tell whether {run} fixed {finding}", run, finding);
             results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
         }
     }
@@ -409,8 +412,9 @@ impl ClusterEngine {
         } else {
             let veto = HumanDuration(chosen.playbook.veto_window);
             let warning = chosen.playbook.proof.warning();
-            let text =
-                format!("starts in {veto}. To stop this and all other actions: `defib pause --reason WHY`{warning}");
+            let text = format!(
+                "starts in {veto}{warning}. To cancel it and pause all repairs, run `defib pause --reason WHY`"
+            );
             let playbook = chosen.playbook.name.clone();
             let node = chosen.node.clone();
             poll.batch.records.push(JournalRecord::Announced { run: run.id.clone(), playbook, node, text });
@@ -487,14 +491,14 @@ impl ClusterEngine {
             let findings = verify.describe(node);
             let within = HumanDuration(verify.within);
             let steady_for = HumanDuration(verify.steady_for);
-            format!("{findings} must end within {within} after the step, and not return for {steady_for}")
+            format!("{findings} (within {within} of the action, stable for {steady_for})")
         };
         RecoveryPlan {
             playbook: playbook.name.clone(),
             node: node.clone(),
             trigger,
-            limits: if is_read_only { "once each time its finding opens".to_owned() } else { limits() },
-            verify: if is_read_only { "nothing to verify: it changes nothing".to_owned() } else { success() },
+            limits: if is_read_only { "one run each time the finding opens".to_owned() } else { limits() },
+            verify: if is_read_only { "nothing to verify (read-only playbook)".to_owned() } else { success() },
             fingerprint: plan_fingerprint(&playbook.name, node, &steps, results),
             class: playbook.class(),
             proof: playbook.proof,

@@ -58,7 +58,7 @@ fn unverified_evidence(
     let node = subject.node()?;
     view.with_unverified_log(node, |view| match (rule.assess)(view, subject, false) {
         RuleVerdict::Raised(evidence) => {
-            Some(Evidence { text: format!("{} (from a received log line, not verified)", evidence.text), ..evidence })
+            Some(Evidence { text: format!("{} (from a forwarded log line, unverified)", evidence.text), ..evidence })
         }
         RuleVerdict::Clear | RuleVerdict::Unknown(_) => None,
     })

@@ -115,7 +115,7 @@ impl EscalationTracker {
             && !predecessors.iter().any(|candidate| failed(&candidate.name))
         {
             return EscalationTurn::NotReached(Blocker::not_triggered(
-                reason!("it runs only after {lower} has failed on {node}", lower = previous.name, node),
+                reason!("this playbook runs only after {lower} has failed on {node}", lower = previous.name, node),
                 UnblockCondition::NodeStateChange,
             ));
         }
@@ -124,11 +124,15 @@ impl EscalationTracker {
         }
         if playbook.is_read_only() {
             let finding = playbook.trigger.finding.name;
-            let reason = reason!("done: the logs of {node} are saved", node);
+            let reason = reason!("the logs from {node} have already been saved", node);
             return EscalationTurn::Finished(Blocker::not_triggered(reason, UnblockCondition::FindingCloses(finding)));
         }
         let exhausted = || {
-            let reason = reason!("{name} did not help on {node}, and there is no stronger playbook", name, node);
+            let reason = reason!(
+                "{name} did not fix the problem on {node}, and there is no playbook to escalate to",
+                name,
+                node
+            );
             EscalationTurn::Finished(Blocker::not_triggered(reason, UnblockCondition::Ack))
         };
         let next_level = playbooks.iter().find(|candidate| playbook.on_failure.as_ref() == Some(&candidate.name));
@@ -137,7 +141,7 @@ impl EscalationTracker {
             Some(next) if !is_allowed(next) => EscalationTurn::Eligible,
             Some(next) if failed(next) => exhausted(),
             Some(next) => EscalationTurn::Finished(Blocker::not_triggered(
-                reason!("{name} did not help on {node}. Next: {next}", name, node, next),
+                reason!("{name} did not fix the problem on {node}; the next playbook is {next}", name, node, next),
                 UnblockCondition::NodeStateChange,
             )),
             None if !predecessors.is_empty() => exhausted(),

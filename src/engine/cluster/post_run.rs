@@ -16,8 +16,7 @@ impl ClusterEngine {
         let open_since = |key: &_| tracked.get(key).and_then(|finding| finding.debouncer.open_since());
         for recurrence in self.history.recent_repairs.take_recurrences(open_since, poll.now.mono) {
             self.history.ledger.record_effect(&recurrence.run, RunEffect::Recurred);
-            let text =
-                format!("{} came back {} after the run had ended", recurrence.finding, HumanDuration(recurrence.after));
+            let text = format!("{} recurred {} after the repair", recurrence.finding, HumanDuration(recurrence.after));
             poll.batch.records.push(JournalRecord::Run {
                 run: recurrence.run,
                 state: RunOutcome::Recurred,

@@ -54,15 +54,17 @@ impl ClusterEngine {
             };
             let is_eligible = |evaluation: &PlaybookEvaluation| self.may_be_proposed(evaluation, now);
             let reason = match (evaluations.iter().position(is_proposed), evaluations.iter().position(is_eligible)) {
-                (None, _) => "what called for it is gone".to_owned(),
-                _ if now.mono >= proposal.until => format!("nobody approved it within {}", HumanDuration(PROPOSAL_TTL)),
+                (None, _) => "the finding that triggered it is resolved".to_owned(),
+                _ if now.mono >= proposal.until => {
+                    format!("it was not approved within {}", HumanDuration(PROPOSAL_TTL))
+                }
                 (Some(position), Some(first)) if first < position => {
-                    "a more urgent repair is proposed instead".to_owned()
+                    "a more urgent repair was proposed instead".to_owned()
                 }
                 _ => return,
             };
             let key = (proposal.playbook.clone(), proposal.node.clone());
-            let text = format!("nothing was reserved or started: {reason}");
+            let text = format!("not started because {reason}");
             poll.batch.records.push(JournalRecord::Run {
                 run: proposal.run.clone(),
                 state: RunOutcome::Withdrawn,
@@ -83,7 +85,7 @@ impl ClusterEngine {
         let warning = chosen.playbook.proof.warning();
         // Operators read the rows of all clusters together, so the command names its cluster.
         let command = format!("defib approve {run} --cluster {}", self.id);
-        let text = format!("proposed for {ttl}; it starts when a person approves it: {command}{warning}");
+        let text = format!("waiting up to {ttl} for approval{warning}. To approve, run `{command}`");
         let announced =
             JournalRecord::Announced { run: run.clone(), playbook: playbook.clone(), node: node.clone(), text };
         poll.batch.records.push(announced);
@@ -98,7 +100,7 @@ impl ClusterEngine {
             self.policy.mode == OperatingMode::Ask && self.settings.allowed_playbooks.contains(&proposal.playbook)
         };
         if let Some(withdrawn) = self.runs.proposals.current.take_if(|proposal| !allowed(proposal)) {
-            let text = "nothing was reserved or started: the configuration no longer proposes it".to_owned();
+            let text = "not started because the configuration changed and no longer allows this proposal".to_owned();
             self.outbox.records.push(JournalRecord::Run {
                 run: withdrawn.run,
                 state: RunOutcome::Withdrawn,
@@ -119,7 +121,7 @@ impl ClusterEngine {
     pub(super) fn withdraw_superseded_proposal(&mut self, run: &ActiveRun, poll: &mut PollContext) {
         let superseded = self.runs.proposals.current.take_if(|proposal| run.is_for(&proposal.playbook, &proposal.node));
         if let Some(proposal) = superseded {
-            let text = format!("nothing was reserved or started: {} does the same", run.id);
+            let text = format!("not started because {} performs the same repair", run.id);
             poll.batch.records.push(JournalRecord::Run {
                 run: proposal.run,
                 state: RunOutcome::Withdrawn,
@@ -152,7 +154,7 @@ impl ClusterEngine {
         let proposal = match &self.runs.proposals.current {
             Some(proposal) if proposal.run == run && poll.now.mono < proposal.until => proposal.clone(),
             _ => {
-                let text = format!("{run} does not wait for an approval: it is over, or was never proposed");
+                let text = format!("{run} is not waiting for approval (the proposal has ended or never existed)");
                 return Some(CommandReply::Refused(text));
             }
         };

@@ -81,7 +81,7 @@ impl ClusterEngine {
         self.tracked = FindingTable::new(tracked.collect());
         // These findings are no longer evaluated.
         for (key, _) in previous.into_iter().filter(|(_, entry)| entry.open_since().is_some()) {
-            let text = "the configuration no longer asks for it".to_owned();
+            let text = "no longer monitored after a configuration change".to_owned();
             self.outbox.records.push(finding_record(&key, false, false, text));
         }
         self.settings = settings;

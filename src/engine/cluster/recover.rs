@@ -62,11 +62,11 @@ impl ClusterEngine {
             self.history.ledger.record_outcome(&run.id, &outcome);
             let (state, text) = match &outcome {
                 StepOutcome::Failed(reason) | StepOutcome::Withdrawn(reason) => {
-                    (RunOutcome::Failed, format!("the step failed: {reason}"))
+                    (RunOutcome::Failed, format!("the action failed ({reason})"))
                 }
                 // A refusal does not show whether the step would help.
                 StepOutcome::Refused(reason) => {
-                    (RunOutcome::Refused, format!("the step was refused, and nothing was done: {reason}"))
+                    (RunOutcome::Refused, format!("the action was rejected and changed nothing ({reason})"))
                 }
                 StepOutcome::Done(_) | StepOutcome::Unknown(_) => {
                     run.phase = RunPhase::Ended { at: now.mono };
@@ -91,7 +91,7 @@ impl ClusterEngine {
         let blocker: Option<Blocker> = match evaluation {
             Some(evaluation) => evaluation.check_results.blockers.first().cloned(),
             None => {
-                let reason = reason!("the configuration has changed {playbook}", playbook = run.playbook.name);
+                let reason = reason!("a configuration change modified {playbook}", playbook = run.playbook.name);
                 Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
             }
         };
@@ -104,13 +104,16 @@ impl ClusterEngine {
                     Some(run)
                 }
                 (Some(blocker), _) => self.abandon_run(&run, blocker.to_string(), poll),
-                (None, None) => self.abandon_run(&run, "its finding is gone".to_owned(), poll),
+                (None, None) => {
+                    self.abandon_run(&run, "the finding that triggered the run is resolved".to_owned(), poll)
+                }
             },
             RunPhase::Preflight { probes } => match self.check_preflight_complete(probes, &run) {
                 Err(_) if now.mono.since(run.preflight_at) < preflight_timeout(probes) => Some(run),
                 Err((target, kind)) => {
                     let within = HumanDuration(preflight_timeout(probes));
-                    let reason = format!("no fresh answer of {target} to {} within {within}", kind.name());
+                    let reason =
+                        format!("{target} returned no fresh result for the {} probe within {within}", kind.name());
                     self.abandon_run(&run, reason, poll)
                 }
                 Ok(()) => match &blocker {
@@ -148,7 +151,7 @@ impl ClusterEngine {
         let action = match run.action() {
             Some(action) if is_fresh => action.clone(),
             _ => {
-                let reason = format!("the journal took longer than {}", HumanDuration(PREFLIGHT_TTL));
+                let reason = format!("the journal write took longer than {}", HumanDuration(PREFLIGHT_TTL));
                 self.withdraw_reserved_step(&run, reason, poll);
                 return None;
             }
@@ -167,7 +170,7 @@ impl ClusterEngine {
         let withdrawn = StepOutcome::Withdrawn(reason.clone());
         self.history.ledger.record_outcome(&run.id, &withdrawn);
         poll.batch.outcomes.push((run.step_id(&self.id, run.step), withdrawn));
-        let text = format!("reserved and not started: {reason}");
+        let text = format!("canceled just before the action; {reason}");
         poll.batch.records.push(JournalRecord::Run {
             run: run.id.clone(),
             state: RunOutcome::Withdrawn,
@@ -179,7 +182,7 @@ impl ClusterEngine {
     /// Ends a step whose end was not reported within `deadline`. Its outcome is unknown.
     fn end_unreported_step(&mut self, run: &mut ActiveRun, deadline: std::time::Duration, poll: &mut PollContext) {
         let step = run.step_id(&self.id, run.step);
-        let reason = format!("no end was reported within {}", HumanDuration(deadline));
+        let reason = format!("the action reported no result within {}", HumanDuration(deadline));
         let action = self.runs.in_flight.remove(&step).unwrap_or_default();
         let outcome = StepOutcome::Unknown(reason);
         poll.batch.records.push(JournalRecord::Outcome {
@@ -233,7 +236,7 @@ impl ClusterEngine {
     fn abandon_run(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) -> Option<ActiveRun> {
         self.runs.choose_after = poll.now.mono + RETRY_AFTER;
         if run.is_announced() {
-            let text = format!("nothing was reserved or started: {reason}");
+            let text = format!("not started; {reason}");
             poll.batch.records.push(JournalRecord::Run {
                 run: run.id.clone(),
                 state: RunOutcome::Withdrawn,
@@ -269,7 +272,7 @@ impl ClusterEngine {
         });
         let Some(index) = mutating_index else {
             let unresolved = Some(self.history.escalations.record_read_only_run(&run.playbook, &run.target_node));
-            let text = "it saves logs, and changes nothing".to_owned();
+            let text = "collects logs and makes no changes".to_owned();
             poll.batch.records.push(JournalRecord::Run {
                 run: run.id,
                 state: RunOutcome::InstructionsIssued,

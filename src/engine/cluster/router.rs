@@ -158,13 +158,13 @@ impl RouteSelector {
         match (was_direct, self.route.direct, first) {
             (false, true, Some(first)) => {
                 self.announced = Some(first.clone());
-                Some(format!("direct to {first}: the VIP is lost"))
+                Some(format!("direct to {first} because the VIP is unavailable"))
             }
             (true, true, Some(first)) if self.announced.as_ref() != Some(first) => {
                 self.announced = Some(first.clone());
                 Some(format!("direct to {first}"))
             }
-            (true, false, _) => Some("as configured again: the VIP is well".to_owned()),
+            (true, false, _) => Some("back to the configured endpoint because the VIP is healthy".to_owned()),
             _ => None,
         }
     }

@@ -75,11 +75,11 @@ impl RunPhase {
     /// Describes the phase as a predicate that follows the run's name.
     pub(crate) fn description(&self) -> &'static str {
         match self {
-            RunPhase::Announced { .. } => "starts soon unless somebody pauses it",
-            RunPhase::Preflight { .. } => "runs its safety checks once more, and then acts",
-            RunPhase::Reserving { .. } | RunPhase::Durable => "is about to act",
-            RunPhase::Running { .. } | RunPhase::Ended { .. } => "acts",
-            RunPhase::Verifying { .. } => "has acted, and watches whether that helped",
+            RunPhase::Announced { .. } => "starts soon unless repairs are paused",
+            RunPhase::Preflight { .. } => "is repeating its safety checks before the action",
+            RunPhase::Reserving { .. } | RunPhase::Durable => "is about to start the action",
+            RunPhase::Running { .. } | RunPhase::Ended { .. } => "is running the action",
+            RunPhase::Verifying { .. } => "is verifying the repair",
         }
     }
 

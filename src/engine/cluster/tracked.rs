@@ -86,6 +86,11 @@ impl TrackedFinding {
         self.debouncer.open_since().or(self.early_debouncer.open_since()).or(self.unverified_since).is_some()
     }
 
+    /// Whether the last evaluation showed the condition.
+    pub(crate) fn is_observed(&self) -> bool {
+        self.is_raised && self.unknown.is_none()
+    }
+
     /// Returns this finding's node in the causal graph.
     pub(crate) fn causal_node<'a>(&self, key: &'a FindingKey) -> CausalNode<'a> {
         let (onset, acute_at) = self.began.unwrap_or_default();
@@ -94,7 +99,7 @@ impl TrackedFinding {
 
     /// Returns the last evidence if the finding has recurred repeatedly. For findings that are closed now.
     pub(crate) fn recurrence_text(&self, now: MonotonicTime) -> Option<String> {
-        Some(format!("{}: {}", self.recurrences.describe(now)?, self.text))
+        Some(format!("{}; seen {}", self.text, self.recurrences.describe(now)?))
     }
 
     /// Returns the latest evidence as display text.
@@ -102,8 +107,8 @@ impl TrackedFinding {
         // The debouncer closes only after the condition has been clear for a while.
         let is_clearing = self.is_persistent() && !self.is_raised && self.unknown.is_none();
         match self.flaps.as_ref().and_then(FlapTracker::describe) {
-            _ if is_clearing => format!("better for now; before: {}", self.text),
-            Some(summary) => format!("{summary}: {}", self.text),
+            _ if is_clearing => format!("recovering; previously {}", self.text),
+            Some(summary) => format!("{}; seen {summary}", self.text),
             None => self.text.clone(),
         }
     }

@@ -5,19 +5,21 @@ use std::time::Duration;
 use super::run::{ActiveRun, INFREQUENT_INTERVAL, RunPhase, check_probed_since};
 use super::{ClusterEngine, PollContext};
 use crate::action::Action;
+use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::etcd::voter_state;
 use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::diagnosis::vip::on_sick_node;
 use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{JournalRecord, RunOutcome};
 use crate::observation::{ApiserverStatus, MachineMetrics, NodeName, ProbeKind, ProbeTarget};
+use crate::playbook::outcome;
 use crate::safety::ledger::RunEffect;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// A boot time that is later by more than this many seconds indicates a reboot.
 const BOOT_TIME_TOLERANCE_S: u64 = 15;
-/// A finding that clears sooner than this is reported as cleared immediately.
+/// A finding that clears sooner than this is reported without its timing.
 const IMMEDIATE: Duration = Duration::from_millis(100);
 
 impl ClusterEngine {
@@ -30,7 +32,11 @@ impl ClusterEngine {
         if !open || restart.run != run.id {
             return None;
         }
-        Some(format!("Talos stopped {} on {} and did not start it again", restart.service.id(), run.target_node))
+        Some(format!(
+            "Talos stopped the {} service on {} and did not start it again",
+            restart.service.id(),
+            run.target_node
+        ))
     }
 
     /// Returns the probes that show whether the run's findings have cleared.
@@ -87,7 +93,7 @@ impl ClusterEngine {
                 self.history.recent_repairs.add(&run.id, &run.playbook, &run.target_node, now.mono);
             }
             let text = format!(
-                "the API server of {} is ready, but the VIP is on {holder}, whose API server is not",
+                "the API server on {} is ready, but the VIP is on {holder}, where the API server is not ready",
                 run.target_node
             );
             poll.batch.records.push(JournalRecord::Run {
@@ -98,7 +104,7 @@ impl ClusterEngine {
             });
             return None;
         }
-        let shortfall = if booted { remaining_problem(&view, &run) } else { Some("has not booted") };
+        let shortfall = if booted { remaining_problem(&view, &run) } else { Some("has still not booted") };
         if !cleared || shortfall.is_some() {
             if now.mono.since(ended) <= spec.within {
                 run.phase = RunPhase::Verifying { ended, clear_since: None };
@@ -125,14 +131,13 @@ impl ClusterEngine {
 
     /// Records a run that did not help. `shortfall` is why the node is not serving although the findings have cleared.
     fn record_failed_run(&mut self, run: &ActiveRun, shortfall: Option<&str>, poll: &mut PollContext) {
-        let spec = &run.playbook.verify;
-        let findings = spec.describe(&run.target_node);
+        let within = HumanDuration(run.playbook.verify.within);
         let mut text = match shortfall {
-            Some(shortfall) => format!("{} {shortfall} {} after the step", run.target_node, HumanDuration(spec.within)),
-            None => format!("{findings} did not end within {} after the step", HumanDuration(spec.within)),
+            Some(shortfall) => format!("{} {shortfall} after {within}", run.target_node),
+            None => self.describe_failure(run),
         };
         if let Some(next) = &run.playbook.on_failure {
-            text.push_str(&format!("; next level: {next}"));
+            text.push_str(&format!("; the next playbook is {next}"));
         }
         let unresolved = Some(self.history.escalations.record_failure(&run.playbook, &run.target_node));
         self.history.ledger.record_effect(&run.id, RunEffect::Ineffective);
@@ -144,25 +149,34 @@ impl ClusterEngine {
         });
     }
 
+    /// Names the findings that persist. If none is known to persist, names what defib could not confirm.
+    fn describe_failure(&self, run: &ActiveRun) -> String {
+        let (spec, node) = (&run.playbook.verify, &run.target_node);
+        let within = HumanDuration(spec.within);
+        let persists =
+            |rule: &&DiagnosisRule| self.tracked.get(&rule.finding_key(node)).is_some_and(|entry| entry.is_observed());
+        let persisting: Vec<&DiagnosisRule> = spec.cleared.iter().copied().filter(persists).collect();
+        if persisting.is_empty() {
+            format!("defib could not confirm within {within} that {}", spec.describe(node))
+        } else {
+            format!("{} after {within}", outcome::describe_unresolved(&persisting, node))
+        }
+    }
+
     /// Describes a successful run whose findings cleared `elapsed` after its step.
     fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
         let spec = &run.playbook.verify;
-        let findings = spec.describe(&run.target_node);
-        let mut text = if elapsed < IMMEDIATE {
-            format!("gone at once: {findings}")
-        } else {
-            format!(
-                "gone {} after the action, and not back for {}: {findings}",
-                HumanDuration(elapsed),
-                HumanDuration(spec.steady_for)
-            )
-        };
+        let mut text = spec.describe(&run.target_node);
+        if elapsed >= IMMEDIATE {
+            let (elapsed, steady_for) = (HumanDuration(elapsed), HumanDuration(spec.steady_for));
+            text.push_str(&format!(" ({elapsed} after the action, stable for {steady_for})"));
+        }
         let close_delay = spec.cleared.iter().map(|rule| self.timing(rule).close_after).max().unwrap_or_default();
         if let Some(settle_time) = run.action().map(Action::settle_time)
             && elapsed > settle_time + close_delay + INFREQUENT_INTERVAL
         {
             text.push_str(&format!(
-                ". The action takes {} to work, so something else may have helped",
+                "; the action normally takes effect within {}, so the recovery may have another cause",
                 HumanDuration(settle_time)
             ));
         }
@@ -183,9 +197,9 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
     // The VIP was moved because that node is not ready.
     let unready = unready && run.playbook.trigger.finding.layer() != StackLayer::Vip;
     if voter_state::is_starting(view, &run.target_node) {
-        Some("still waits for its etcd")
+        Some("is still waiting for etcd")
     } else if unready {
-        Some("still fails /readyz")
+        Some("is still failing /readyz")
     } else {
         None
     }

@@ -59,7 +59,7 @@ impl Threshold {
     /// Formats `value` with this threshold's unit.
     pub fn format_value(&self, value: f64) -> String {
         match self.unit {
-            ThresholdUnit::Percent => format!("{value} %"),
+            ThresholdUnit::Percent => format!("{value}%"),
             ThresholdUnit::Count | ThresholdUnit::Ratio => format!("{value}"),
             ThresholdUnit::Megabytes => format!("{value} MB"),
             ThresholdUnit::Mebibytes => format!("{value} MiB"),
@@ -91,7 +91,7 @@ pub struct ThresholdOrderError {
 impl fmt::Display for ThresholdOrderError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let relation = if self.at_most { "at most" } else { "at least" };
-        write!(f, "{} must be {relation} as high as {}", self.threshold.name, self.bound.name)
+        write!(f, "{} must be {relation} {}", self.threshold.name, self.bound.name)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::interface::record::{IncidentState, JournalRecord};
 use crate::time::{HumanDuration, MonotonicTime};
 
 impl Incident {
-    /// Returns a text such as `again, the 12th time in 7m`, or `None` for the first occurrence.
+    /// Returns a text such as `12th occurrence in 7m`, or `None` for the first occurrence.
     pub fn describe_recurrence(&self) -> Option<String> {
         if self.open_count <= 1 {
             return None;
@@ -21,7 +21,7 @@ impl Incident {
             _ => "th",
         };
         let within = HumanDuration(self.opened_at.since(self.first_opened_at));
-        Some(format!("again, the {}{suffix} time in {within}", self.open_count))
+        Some(format!("{}{suffix} occurrence in {within}", self.open_count))
     }
 }
 
@@ -29,13 +29,13 @@ impl TrackedIncident {
     /// Returns the first message after the incident opened.
     pub(super) fn opening_message(&self) -> String {
         let prefix = match (self.current.describe_recurrence(), &self.after_run) {
-            (Some(again), _) => format!("{again}: "),
-            (None, Some(run)) => format!("new after a step of {run}: "),
+            (Some(again), _) => format!("{again}; "),
+            (None, Some(run)) => format!("started after an action of {run}; "),
             (None, None) => String::new(),
         };
         let others = join_keys(self.current.findings.iter().filter(|key| **key != self.current.root));
-        let also = if others.is_empty() { others } else { format!("; also {others}") };
-        format!("{}root {}{also}", prefix, self.current.root)
+        let also = if others.is_empty() { others } else { format!("; also detected {others}") };
+        format!("{}root cause is {}{also}", prefix, self.current.root)
     }
 
     /// Returns the record that this incident was merged into incident `id`.
@@ -44,38 +44,45 @@ impl TrackedIncident {
             return None;
         }
         let closed = Incident { findings: BTreeSet::new(), state: IncidentState::Closed, ..self.current.clone() };
-        Some(incident_record(&closed, format!("part of {id} after {}", self.describe_duration(now))))
+        Some(incident_record(&closed, format!("merged into {id} after {}", self.describe_duration(now))))
     }
 
     pub(super) fn describe_duration(&self, now: MonotonicTime) -> String {
         let duration = HumanDuration(now.since(self.current.opened_at));
-        if self.inherited { format!("{duration} since defib restarted, or longer") } else { duration.to_string() }
+        if self.inherited {
+            format!("at least {duration} (counted from defib's restart)")
+        } else {
+            duration.to_string()
+        }
     }
 }
 
 pub(super) const UNVERIFIABLE_MESSAGE: &str =
-    "nothing has been known of its findings for 15m: whether it is over cannot be told";
+    "no data on its findings for 15m, so defib cannot tell whether the incident is resolved";
 
 /// Describes what changed since the last record.
 pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> String {
     let mut parts = Vec::new();
     if previous.root != current.root {
-        parts.push(format!("root is {}, was {}", current.root, previous.root));
+        parts.push(format!("root cause is {}, previously {}", current.root, previous.root));
     }
     if previous.state != current.state {
         parts.push(
             match current.state {
-                IncidentState::Recovering => "a run is under way",
-                IncidentState::Verifying => "the step ended, its effect is watched",
-                IncidentState::Open if previous.state == IncidentState::Closed => "seen again since defib restarted",
-                IncidentState::Open if previous.state == IncidentState::Unverifiable => "its findings are known again",
-                IncidentState::Open if previous.state == IncidentState::Exhausted => "a person has looked",
-                IncidentState::Open => "no run is under way",
+                IncidentState::Recovering => "a repair is in progress",
+                IncidentState::Verifying => "the action finished, and defib is verifying the repair",
+                IncidentState::Open if previous.state == IncidentState::Closed => "still active after defib restarted",
+                IncidentState::Open if previous.state == IncidentState::Unverifiable => {
+                    "data on its findings is available again"
+                }
+                IncidentState::Open if previous.state == IncidentState::Exhausted => "acknowledged by an operator",
+                IncidentState::Open => "no repair is in progress",
                 IncidentState::Exhausted => {
-                    "defib does nothing more about it before a person has looked: defib explain says why"
+                    "defib attempts no further repairs until an operator acknowledges the incident; run `defib \
+                     explain` for details"
                 }
                 IncidentState::Unverifiable => UNVERIFIABLE_MESSAGE,
-                IncidentState::Closed => "over",
+                IncidentState::Closed => "resolved",
             }
             .to_owned(),
         );
@@ -83,9 +90,9 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
     // The root was named above.
     let new = join_keys(current.findings.difference(&previous.findings).filter(|key| **key != current.root));
     let gone = join_keys(previous.findings.difference(&current.findings));
-    for (label, keys) in [("new", new), ("gone", gone)] {
+    for (label, keys) in [("detected", new), ("resolved", gone)] {
         if !keys.is_empty() {
-            parts.push(format!("{label}: {keys}"));
+            parts.push(format!("{label} {keys}"));
         }
     }
     parts.join("; ")

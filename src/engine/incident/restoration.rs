@@ -109,30 +109,26 @@ fn incomparable_reason(
     last_report: impl Fn(&NodeName) -> Option<MemberReport>,
 ) -> Option<String> {
     if let Some(corrupt) = voters.iter().find(|node| last_report(node).is_some_and(|report| report.corrupt)) {
-        return Some(format!("the member on {corrupt} reported corrupt data. Compare the data of all members by hand"));
+        return Some(format!("etcd on {corrupt} reported data corruption. Compare the data of all members manually"));
     }
     // A voter that never started has no data.
     if let Some(unconfigured) = view.unconfigured_voters().iter().find(|member| !member.name.is_empty()) {
         let unconfigured = &unconfigured.name;
-        return Some(format!(
-            "one voter runs on no configured node ({unconfigured}, not configured), and its data may be newer"
-        ));
+        return Some(format!("voting member {unconfigured} is not in defib.yaml and may have newer data"));
     }
     for node in voters {
         if let voter_state::EtcdVoterState::Unknown(cause) = voter_state::voter_state(view, node) {
-            return Some(format!(
-                "defib cannot use the answer of the member on {node} ({cause}), and its data may be newer"
-            ));
+            return Some(format!("the state of etcd on {node} is unknown ({cause}), and it may have newer data"));
         }
     }
     if let Some(unresponsive) = voters.iter().find(|node| last_report(node).is_none()) {
-        return Some(format!("the member on {unresponsive} has never answered defib, and its data may be newer"));
+        return Some(format!("etcd on {unresponsive} has never responded to defib and may have newer data"));
     }
     let cluster_ids: BTreeSet<u64> =
         voters.iter().filter_map(|node| last_report(node)).map(|report| report.cluster_id).collect();
     let cluster_ids: Vec<String> = cluster_ids.iter().filter(|id| **id != 0).map(|id| format!("{id:x}")).collect();
     if cluster_ids.len() > 1 {
-        return Some(format!("the members belong to different clusters: {}", cluster_ids.join(", ")));
+        return Some(format!("the etcd members belong to different clusters ({})", cluster_ids.join(", ")));
     }
     None
 }
@@ -147,7 +143,8 @@ fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best:
     }
     let unresponsive = unresponsive.join(" and ");
     Err(format!(
-        "etcd on {unresponsive} may still work, and may have newer data. If no machine can be repaired, switch off {unresponsive} and restore from {best}"
+        "etcd on {unresponsive} may still be running and may have newer data. If no node can be repaired, power off \
+         {unresponsive} and restore from {best}"
     ))
 }
 
@@ -156,7 +153,7 @@ fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Resu
     let index = |copy: &EtcdDataCopy| copy.last_index.map(|(index, _)| index);
     let readable = copies.iter().find(|copy| copy.source != EtcdCopySource::Unavailable);
     let Some(best) = readable else {
-        return Err("no copy can be read, because no member and no machine answers".to_owned());
+        return Err("no copy of the data is readable because no etcd member or node is responding".to_owned());
     };
     let newer = copies.iter().find(|copy| copy.source == EtcdCopySource::Unavailable && index(copy) > index(best));
     let Some((newer, (newer_index, reported_at))) = newer.and_then(|copy| Some((copy, copy.last_index?))) else {
@@ -164,6 +161,6 @@ fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Resu
     };
     let node = &newer.node;
     let ago = HumanDuration(view.wall.since(reported_at));
-    let comparison = index(best).map(|index| format!(" against {index} of {}", best.node)).unwrap_or_default();
-    Err(format!("the data of {node} cannot be read, and was newer {ago} ago: index {newer_index}{comparison}"))
+    let comparison = index(best).map(|index| format!(", compared with {index} on {}", best.node)).unwrap_or_default();
+    Err(format!("the data on {node} is unreadable, but was newer {ago} ago (index {newer_index}{comparison})"))
 }

@@ -159,9 +159,7 @@ impl Finding {
     /// Returns the latest evidence, prefixed with `last seen 4m20s ago: …` if nothing newer is known.
     pub fn evidence(&self, now: ClockReading) -> Cow<'_, str> {
         match self.last_seen {
-            Some(last_seen) => {
-                format!("last seen {} ago: {}", HumanDuration(now.wall.since(last_seen)), self.text).into()
-            }
+            Some(last_seen) => format!("as of {} ago, {}", HumanDuration(now.wall.since(last_seen)), self.text).into(),
             None => self.text.as_str().into(),
         }
     }

@@ -42,18 +42,18 @@ impl ExitCause {
         !matches!(self, ExitCause::Etcd | ExitCause::NoErrorLogged | ExitCause::Killed)
     }
 
-    /// Returns a phrase that follows `the API server of cp1`.
+    /// Returns a phrase that follows `the API server on cp1`.
     pub fn description(self) -> &'static str {
         match self {
-            ExitCause::Etcd => "could not reach etcd",
-            ExitCause::Certificate => "stops because of a certificate",
+            ExitCause::Etcd => "could not connect to etcd",
+            ExitCause::Certificate => "exited with a certificate error",
             ExitCause::Encryption => "cannot use its encryption provider",
             ExitCause::File => "cannot read a file",
-            ExitCause::Setting => "does not accept its settings",
-            ExitCause::Port => "finds its port in use",
-            ExitCause::Other => "stops with an error",
-            ExitCause::Killed => "was killed, perhaps after a failed liveness probe or for lack of memory",
-            ExitCause::NoErrorLogged => "ended without an error in its log",
+            ExitCause::Setting => "has an invalid configuration",
+            ExitCause::Port => "cannot bind to its port because it is in use",
+            ExitCause::Other => "exited with an error",
+            ExitCause::Killed => "was killed, possibly after a failed liveness probe or by the OOM killer",
+            ExitCause::NoErrorLogged => "exited without logging an error",
         }
     }
 }

@@ -232,10 +232,10 @@ impl VirtualMachine {
     pub fn describe_problem(&self) -> Option<String> {
         match (&self.state, self.cpu_usage()) {
             (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_PERCENT => {
-                Some(format!("runs and uses {cpu:.1} % of its processors"))
+                Some(format!("is running at {cpu:.1}% CPU"))
             }
             (VmState::Running, Some(cpu)) if cpu >= Self::PEGGED_FROM_PERCENT => {
-                Some(format!("runs at {cpu:.0} % of its processors"))
+                Some(format!("is running at {cpu:.0}% CPU"))
             }
             (VmState::Running | VmState::Busy(_) | VmState::Unlisted | VmState::Unknown(_), _) => None,
             (state, _) => Some(format!("is {state}")),
@@ -273,9 +273,9 @@ impl fmt::Display for VmActivity<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             VmActivity::Lock(lock) => write!(f, "it is locked for {lock}"),
-            VmActivity::Task(task) => write!(f, "task {task} is under way"),
-            VmActivity::HaManager(state) => write!(f, "its resource manager says {state}"),
-            VmActivity::Qemu(state) => write!(f, "it is being moved or saved ({state})"),
+            VmActivity::Task(task) => write!(f, "a {task} task is in progress"),
+            VmActivity::HaManager(state) => write!(f, "its HA state is {state}"),
+            VmActivity::Qemu(state) => write!(f, "it is being migrated or saved ({state})"),
         }
     }
 }
@@ -327,7 +327,7 @@ impl fmt::Display for VmState {
             VmState::Stopped => f.write_str("stopped"),
             VmState::Paused => f.write_str("paused"),
             VmState::Prelaunch => f.write_str("waiting to be resumed after a reset"),
-            VmState::IoError => f.write_str("paused for a disk error"),
+            VmState::IoError => f.write_str("paused by an I/O error"),
             VmState::Suspended => f.write_str("suspended"),
             VmState::ShutDown => f.write_str("shut down"),
             VmState::Unlisted => f.write_str("no longer listed"),
@@ -354,9 +354,9 @@ impl fmt::Display for VmStopInitiator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             VmStopInitiator::User(user) => f.write_str(user),
-            VmStopInitiator::Host => f.write_str("its host"),
-            VmStopInitiator::HaManager => f.write_str("the resource manager (HA)"),
-            VmStopInitiator::Guest => f.write_str("itself"),
+            VmStopInitiator::Host => f.write_str("the host"),
+            VmStopInitiator::HaManager => f.write_str("the HA manager"),
+            VmStopInitiator::Guest => f.write_str("the guest OS"),
         }
     }
 }

@@ -109,9 +109,9 @@ const fn ms(ms: u64) -> Duration {
 }
 
 probes! {
-    /// Talos's services, their state and health, and the Talos version (`ServiceList`, `Version`).
+    /// The state and health of the Talos services, and the Talos version (`ServiceList`, `Version`).
     NodeServices {
-        noun: "Talos's services",
+        noun: "the Talos services",
         name: "talos.services", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::NodeServices(Default::default()),
     }
@@ -121,15 +121,15 @@ probes! {
         name: "talos.containers", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::NodeContainers(Vec::new()),
     }
-    /// The last lines of the kubelet's log (Talos `Logs`).
+    /// The end of the kubelet log (Talos `Logs`).
     KubeletLog {
-        noun: "the kubelet's log",
+        noun: "the kubelet log",
         name: "talos.kubelet-log", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::KubeletLog(Default::default()),
     }
-    /// Memory and CPU of the machine (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
+    /// The node's memory and CPU usage (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
     MachineMetrics {
-        noun: "the machine's CPU, memory and disks",
+        noun: "the node metrics",
         name: "talos.machine", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::MachineMetrics(Default::default()),
     }
@@ -139,33 +139,33 @@ probes! {
         name: "talos.dmesg", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(30_000), deadline: ms(3_000), empty_facts: || ProbeData::KernelLog(Default::default()),
     }
-    /// The member's status: leader, term, alarms, database size (etcd `Maintenance.Status`). It needs no quorum.
+    /// The member's status: leader, term, alarms, database size (etcd `Maintenance.Status`). Does not require quorum.
     EtcdStatus {
-        noun: "etcd's status",
+        noun: "the etcd status",
         name: "etcd.status", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::EtcdOrTalos,
         interval: ms(1_000), deadline: ms(1_500), empty_facts: || ProbeData::EtcdStatus(Default::default()),
     }
-    /// A read of the member's own data (etcd serializable `Range`). It needs no quorum.
+    /// A read of the member's local data (etcd serializable `Range`). Does not require quorum.
     EtcdReadSerializable {
-        noun: "etcd's own data",
+        noun: "local etcd reads",
         name: "etcd.read-serializable", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::Etcd,
         interval: ms(2_000), deadline: ms(1_500), empty_facts: || ProbeData::EtcdRead { latency: Duration::ZERO },
     }
-    /// A read that needs quorum, through this member (etcd linearizable `Range`). defib waits less than etcd's own 7 s.
+    /// A quorum read through this member (etcd linearizable `Range`). The timeout is shorter than etcd's own 7 s.
     EtcdReadLinearizable {
-        noun: "reads from etcd",
+        noun: "etcd quorum reads",
         name: "etcd.read-linearizable", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::EtcdOrTalos,
         interval: ms(2_000), deadline: ms(2_500), empty_facts: || ProbeData::EtcdRead { latency: Duration::ZERO },
     }
-    /// The list of etcd's members, as this member has it (`MemberList`).
+    /// The etcd member list as reported by this member (`MemberList`).
     EtcdMembers {
-        noun: "etcd's member list",
+        noun: "the etcd member list",
         name: "etcd.members", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::EtcdOrTalos,
         interval: ms(10_000), deadline: ms(2_000), empty_facts: || ProbeData::EtcdMembers(Default::default()),
     }
-    /// etcd's Prometheus metrics: disk latency, heartbeats, database size and its limit.
+    /// etcd's Prometheus metrics: disk latency, heartbeats, database size and quota.
     EtcdMetrics {
-        noun: "etcd's metrics",
+        noun: "the etcd metrics",
         name: "etcd.metrics", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::EtcdMetrics,
         interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::EtcdMetrics(Default::default()),
     }
@@ -175,63 +175,63 @@ probes! {
         name: "apiserver", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::Kubernetes,
         interval: ms(1_000), deadline: ms(5_000), empty_facts: || ProbeData::Apiserver(Default::default()),
     }
-    /// `/readyz` at the virtual address (VIP), over a new connection.
+    /// `/readyz` at the VIP, over a new connection.
     Vip {
         noun: "the VIP",
         name: "vip", scope: ProbeScope::Vip, path: ProbePath::Vip, requires: ProbeRequirement::Kubernetes,
         interval: ms(1_000), deadline: ms(5_000), empty_facts: || ProbeData::Vip(Default::default()),
     }
-    /// defib's own certificates on its disk: when they expire, and what they allow.
+    /// The expiration dates and permissions of defib's own certificates.
     Credentials {
-        noun: "its own certificates",
+        noun: "defib's certificates",
         name: "credentials", scope: ProbeScope::Cluster, path: ProbePath::Local, requires: ProbeRequirement::Credential,
         interval: ms(60_000), deadline: ms(2_000), empty_facts: || ProbeData::Credentials(Vec::new()),
     }
-    /// The etcd snapshots on the disk of defib's host.
+    /// The etcd snapshots stored on defib's host.
     Snapshots {
         noun: "the etcd snapshots",
         name: "snapshots", scope: ProbeScope::Cluster, path: ProbePath::Local, requires: ProbeRequirement::Snapshots,
         interval: ms(30_000), deadline: ms(2_000), empty_facts: || ProbeData::Snapshots(Default::default()),
     }
-    /// When the last log line came from each machine, and what its kernel's lines say. They are read from defib's disk.
+    /// The time of each node's last forwarded log line, and its kernel messages. Read from defib's disk.
     Logs {
-        noun: "the received logs",
+        noun: "the forwarded logs",
         name: "logs", scope: ProbeScope::Cluster, path: ProbePath::Local, requires: ProbeRequirement::Logs,
         interval: ms(5_000), deadline: ms(2_000), empty_facts: || ProbeData::Logs(Default::default()),
     }
-    /// A TCP connection to an address outside the clusters (`canaries`): does defib's own network work?
+    /// A TCP connection to an address outside the clusters (`canaries`), to check defib's network connectivity.
     Canary {
         noun: "the network check addresses",
         name: "canary", scope: ProbeScope::Observer, path: ProbePath::External, requires: ProbeRequirement::Nothing,
         interval: ms(5_000), deadline: ms(1_500), empty_facts: || ProbeData::Canary,
     }
-    /// The hypervisor host of the node: its CPU and memory, and how much of them VMs may use.
+    /// The CPU and memory of the node's hypervisor host, and how much of each is allocated to VMs.
     HypervisorHost {
         noun: "the hypervisor host",
         name: "hypervisor.host", scope: ProbeScope::NodesOfHost, path: ProbePath::Hypervisor, requires: ProbeRequirement::Hypervisor,
         interval: ms(10_000), deadline: ms(8_000), empty_facts: || ProbeData::HypervisorHost(Default::default()),
     }
-    /// The node's virtual machine, as its hypervisor reports it. A QEMU that hangs is answered for after 3.2 s.
+    /// The node's VM as reported by the hypervisor. If QEMU hangs, the hypervisor responds after 3.2 s.
     HypervisorVm {
-        noun: "the virtual machine",
+        noun: "the VM",
         name: "hypervisor.vm", scope: ProbeScope::Node, path: ProbePath::Hypervisor, requires: ProbeRequirement::Hypervisor,
         interval: ms(10_000), deadline: ms(8_000), empty_facts: || ProbeData::HypervisorVm(Default::default()),
     }
-    /// The stage of the machine, such as `running` or `upgrading` (Talos `MachineStatus`).
+    /// The Talos machine stage, such as `running` or `upgrading` (Talos `MachineStatus`).
     BootStage {
-        noun: "the machine's stage",
+        noun: "the Talos machine stage",
         name: "talos.stage", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::BootStage(BootStage::Other(String::new())),
     }
-    /// What Cluster API has marked on the node's Machine or its Cluster. One list serves all nodes.
+    /// The state of the node's Cluster API Machine and Cluster. One list request covers all nodes.
     ClusterApi {
         noun: "Cluster API",
         name: "cluster-api", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::ClusterApi,
         interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::ClusterApi(Default::default()),
     }
-    /// Which machine answers at the node's address: host name, certificate and etcd member, over a new connection.
+    /// The hostname, certificate and etcd member ID at the node's address, over a new connection.
     MachineIdentity {
-        noun: "the machine's identity",
+        noun: "the node identity",
         name: "talos.identity", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::MachineIdentity(Default::default()),
     }
@@ -241,37 +241,37 @@ probes! {
         name: "apiserver.version", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::Kubernetes,
         interval: ms(60_000), deadline: ms(3_000), empty_facts: || ProbeData::ApiserverVersion(String::new()),
     }
-    /// Which nodes renew their lease, workers too (read from etcd).
+    /// Lease renewals of all nodes, including workers (read from etcd).
     EtcdNodeLeases {
         noun: "the node leases",
         name: "etcd.node-leases", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::Etcd,
         interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::EtcdNodeLeases(Default::default()),
     }
-    /// When the certificates of the node's API server and etcd expire, and that of Talos if `talos` is configured.
+    /// The expiration dates of the node's API server and etcd certificates, and of the Talos certificate with `talos`.
     Certificates {
-        noun: "the servers' certificates",
+        noun: "the serving certificates",
         name: "certificates", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::Nothing,
         interval: ms(3_600_000), deadline: ms(3_000), empty_facts: || ProbeData::Certificates(Vec::new()),
     }
-    /// Whether the scheduler and the controller manager renew their leases (read from etcd).
+    /// Leader election lease renewals of the scheduler and the controller manager (read from etcd).
     EtcdLeaders {
-        noun: "the leases of the scheduler and the controller manager",
+        noun: "the scheduler and controller manager leases",
         name: "etcd.leaders", scope: ProbeScope::Node, path: ProbePath::Direct, requires: ProbeRequirement::Etcd,
         interval: ms(10_000), deadline: ms(3_000), empty_facts: || ProbeData::EtcdLeaders(Default::default()),
     }
-    /// Whether defib's API fallback, its kubeconfig, the receivers and `metrics-listen` work. Nothing is sent for this.
+    /// The health of the API fallback, its kubeconfig, the receivers and `metrics-listen`. Sends no requests.
     SafetyNets {
-        noun: "its own safety nets",
+        noun: "defib's alerting and fallback",
         name: "safety-nets", scope: ProbeScope::Cluster, path: ProbePath::Local, requires: ProbeRequirement::Daemon,
         interval: ms(5_000), deadline: ms(2_000), empty_facts: || ProbeData::SafetyNets(Default::default()),
     }
-    /// The workers, by their leases and the API server's list of nodes. Only one that is or was lost is asked itself.
+    /// Worker leases and the API server's node list. A worker is probed directly only if it is or was lost.
     Workers {
-        noun: "the workers",
+        noun: "the worker nodes",
         name: "workers", scope: ProbeScope::Cluster, path: ProbePath::Direct, requires: ProbeRequirement::KubernetesOrEtcd,
         interval: ms(10_000), deadline: ms(4_000), empty_facts: || ProbeData::Workers(Default::default()),
     }
-    /// New workloads, namespaces and Helm releases, by their keys in etcd. One member is asked, and no value is read.
+    /// New workloads, namespaces and Helm releases, from their keys in etcd. Queries one member and reads no values.
     EtcdWorkloads {
         noun: "new workloads",
         name: "etcd.workloads", scope: ProbeScope::Cluster, path: ProbePath::Direct, requires: ProbeRequirement::Etcd,

@@ -32,15 +32,15 @@ pub enum PodStartProblem {
 }
 
 impl PodStartProblem {
-    /// Returns a phrase that follows `the kubelet of cp1`.
+    /// Returns a phrase that follows `the kubelet on cp1`.
     pub fn description(self) -> &'static str {
         match self {
-            PodStartProblem::Image => "cannot get the image of its API server",
-            PodStartProblem::Pulling => "is pulling the image of its API server",
-            PodStartProblem::Sandbox => "cannot make the sandbox of its API server's pod",
-            PodStartProblem::Creation => "cannot create its API server's container",
-            PodStartProblem::Start => "cannot start its API server's container",
-            PodStartProblem::Admission => "does not admit its API server's pod",
+            PodStartProblem::Image => "cannot pull the API server image",
+            PodStartProblem::Pulling => "is pulling the API server image",
+            PodStartProblem::Sandbox => "cannot create the API server's pod sandbox",
+            PodStartProblem::Creation => "cannot create the API server container",
+            PodStartProblem::Start => "cannot start the API server container",
+            PodStartProblem::Admission => "failed to admit the API server pod",
         }
     }
 

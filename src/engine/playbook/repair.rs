@@ -46,7 +46,7 @@ pub(crate) fn build_playbook(restart: &InterruptedRestart<'_>) -> Playbook {
             steady_for: Duration::from_secs(20),
         },
         on_failure: None,
-        proof: PlaybookProof::LabTested { test: "drill::lost_caller", success_rate: "in ten rounds of every test run" },
+        proof: PlaybookProof::LabTested { test: "drill::lost_caller", success_rate: "10 times in every test run" },
         source: String::new(),
         repairs: Some(restart.run.to_owned()),
     }
@@ -55,7 +55,9 @@ pub(crate) fn build_playbook(restart: &InterruptedRestart<'_>) -> Playbook {
 /// Passes only if defib's own restart is the only possible cause.
 static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
     name: "ours-to-end",
-    description: "the interrupted restart is the last thing that defib did on the node, at most 15 minutes old, nobody paused the cluster since, the machine has not booted since, and its stage is running",
+    description: "the interrupted restart is defib's most recent action on the node and is at most 15 minutes old, \
+                  the cluster has not been paused and the node has not rebooted since then, and the Talos stage is \
+                  `running`",
     takes_duration: false,
     required_probes,
     evaluate,
@@ -75,7 +77,7 @@ fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Some(restart) if restart.run == run => restart,
         _ => {
             return OWN_RESTART_CHECK.block(
-                reason!("{run} is not the last thing that defib did on {node}", run, node),
+                reason!("{run} is not defib's most recent action on {node}", run, node),
                 UnblockCondition::OperatorChange,
             );
         }
@@ -84,7 +86,7 @@ fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if restart.age > MAX_RESTART_AGE {
         return OWN_RESTART_CHECK.block(
             reason!(
-                "{run} was {age} ago, and defib completes a restart only within {within}",
+                "{run} was {age} ago, and defib completes an interrupted restart only within {within}",
                 run,
                 age,
                 within = MAX_RESTART_AGE
@@ -94,7 +96,13 @@ fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     if restart.paused {
         return OWN_RESTART_CHECK.block(
-            reason!("{cluster} was paused after {run}, so somebody may be working on {node}. If nobody is: `talosctl -n ADDRESS-OF-{node} service kubelet start`", cluster = view.cluster, run, node),
+            reason!(
+                "{cluster} was paused after {run}, so an operator may be working on {node}. If not, run \
+                     `talosctl -n ADDRESS-OF-{node} service kubelet start`",
+                cluster = view.cluster,
+                run,
+                node
+            ),
             UnblockCondition::OperatorChange,
         );
     }
@@ -109,7 +117,7 @@ fn check_machine_undisturbed(context: &CheckContext<'_>, run: &str, age: Duratio
         None => {
             let cause = view.unknown_reason(node, ProbeKind::MachineMetrics);
             return OWN_RESTART_CHECK.block(
-                reason!("defib cannot tell whether {node} booted since {run}: {why}", node, run, why = cause),
+                reason!("defib cannot tell whether {node} has rebooted since {run} ({why})", node, run, why = cause),
                 UnblockCondition::FreshProbe(ProbeKind::MachineMetrics),
             );
         }
@@ -126,21 +134,21 @@ fn check_machine_undisturbed(context: &CheckContext<'_>, run: &str, age: Duratio
         Ok(BootStage::Running) => {}
         Ok(stage) => {
             return OWN_RESTART_CHECK.block(
-                reason!("Talos reports the stage of {node} as {stage}", node, stage),
+                reason!("the Talos stage of {node} is {stage}", node, stage),
                 UnblockCondition::NodeStateChange,
             );
         }
         Err(cause) if stage_probed => {
             return OWN_RESTART_CHECK.block(
-                reason!("defib cannot tell whether {node} is being upgraded or rebooted: {why}", node, why = cause),
+                reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
                 UnblockCondition::FreshProbe(ProbeKind::BootStage),
             );
         }
         Err(_) => {}
     }
-    let note = if stage_probed { "" } else { " (defib does not check the machine's stage)" };
+    let note = if stage_probed { "" } else { " (the Talos machine stage is not monitored)" };
     Ok(reason!(
-        "{run}, {age} ago, is the last thing that defib did on {node}, which has not booted since{note}",
+        "{run} ({age} ago) is defib's most recent action on {node}, and the node has not rebooted since{note}",
         run,
         age,
         node,

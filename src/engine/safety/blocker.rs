@@ -91,22 +91,22 @@ impl UnblockCondition {
     pub fn describe(&self, now: MonotonicTime) -> String {
         match self {
             UnblockCondition::At(time) => format!("for another {}", HumanDuration(time.since(now))),
-            UnblockCondition::FindingCloses(finding) => format!("until {finding} ends"),
-            UnblockCondition::FreshProbe(_) => "until a new look clears it".to_owned(),
+            UnblockCondition::FindingCloses(finding) => format!("until {finding} is resolved"),
+            UnblockCondition::FreshProbe(_) => "until a new probe result is available".to_owned(),
             UnblockCondition::ProbeConfigured(kind) => match kind.config_keys() {
-                Some(keys) => format!("until the configuration has {keys}"),
-                None => "not possible in this version".to_owned(),
+                Some(keys) => format!("until the configuration includes {keys}"),
+                None => "not supported in this version".to_owned(),
             },
-            UnblockCondition::RunEnds => "until that run ends".to_owned(),
-            UnblockCondition::JournalWritable => "until the journal can be written".to_owned(),
+            UnblockCondition::RunEnds => "until that run finishes".to_owned(),
+            UnblockCondition::JournalWritable => "until the journal is writable".to_owned(),
             UnblockCondition::OperatorChange | UnblockCondition::ModeChange => {
-                "until an operator changes this".to_owned()
+                "until an operator intervenes".to_owned()
             }
             UnblockCondition::Approval => "until an operator approves it (defib approve)".to_owned(),
             UnblockCondition::Ack => "until an operator acknowledges it (defib ack)".to_owned(),
-            UnblockCondition::NodeStateChange => "until that changes".to_owned(),
-            UnblockCondition::NotApplicable => "nothing to do on this node".to_owned(),
-            UnblockCondition::PlaybookAllowed => "until it is allowed".to_owned(),
+            UnblockCondition::NodeStateChange => "until this condition changes".to_owned(),
+            UnblockCondition::NotApplicable => "not applicable to this node".to_owned(),
+            UnblockCondition::PlaybookAllowed => "until the playbook is allowed".to_owned(),
         }
     }
 }

@@ -556,7 +556,7 @@ impl SlidingWindow {
         let used = self.used;
         let limit = u64::from(self.limit.count);
         let window = self.limit.window;
-        reason!("{by}: {used} of {limit} runs in {window}", by = scope, used, limit, window)
+        reason!("{used} of {limit} runs in {window} on {by}", by = scope, used, limit, window)
     }
 }
 

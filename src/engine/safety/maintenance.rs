@@ -93,8 +93,11 @@ impl ActiveWindows {
             };
             let previous = self.0.get(&index).map(|(pause, began, _)| (pause.since, *began));
             let (since, began) = previous.unwrap_or((now.wall, now.mono));
-            let effect =
-                if window.blocks_from > ActionClass::Service { "nothing disruptive starts" } else { "nothing starts" };
+            let effect = if window.blocks_from > ActionClass::Service {
+                "no automatic disruptive repairs"
+            } else {
+                "no automatic repairs"
+            };
             let pause = ClusterPause {
                 kind: PauseKind::Window,
                 by: format!("the maintenance window {}", window.description),

@@ -33,7 +33,7 @@ impl PlaybookProof {
 impl PlaybookProof {
     /// The warning in the announcement of a run; empty if the evidence is enough.
     pub fn warning(self) -> String {
-        if self.is_sufficient() { String::new() } else { format!("; UNPROVEN: {}", PlaybookProof::Unproven) }
+        if self.is_sufficient() { String::new() } else { format!("; UNPROVEN ({})", PlaybookProof::Unproven) }
     }
 }
 
@@ -41,9 +41,9 @@ impl fmt::Display for PlaybookProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             PlaybookProof::LabTested { test, success_rate: often } => {
-                write!(f, "it ended its outage on a real etcd, kubelet or API server: {often} ({test})")
+                write!(f, "fixed the outage on a real etcd, kubelet or API server; tested {often} ({test})")
             }
-            PlaybookProof::Harmless => f.write_str("none is needed, for it changes nothing"),
+            PlaybookProof::Harmless => f.write_str("not needed because the playbook is read-only"),
             PlaybookProof::Unproven => {
                 f.write_str("tested only in simulation, never on a real etcd, kubelet and API server")
             }

@@ -36,11 +36,9 @@ impl fmt::Display for RegressionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RegressionKind::Voters { before, remaining: left } => {
-                write!(f, "etcd fell from {before} serving members to {left} after the step")
+                write!(f, "the number of healthy etcd members dropped from {before} to {left}")
             }
-            RegressionKind::ApiAvailability => {
-                f.write_str("an API server was ready before the step, and none was after it")
-            }
+            RegressionKind::ApiAvailability => f.write_str("the Kubernetes API went down"),
         }
     }
 }
@@ -56,6 +54,6 @@ impl Regression {
 
 impl fmt::Display for Regression {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "after {} ({} on {}): {}", self.run, self.playbook, self.node, self.loss)
+        write!(f, "after {} ({} on {}), {}", self.run, self.playbook, self.node, self.loss)
     }
 }

@@ -101,7 +101,7 @@ impl<'a> ProbeLookup<'a> {
         }
         match self.failure() {
             Some(failure) => UnknownReason::Failed { probe, failure: failure.clone() },
-            None => UnknownReason::MissingData(probe, reason!("answered with something else")),
+            None => UnknownReason::MissingData(probe, reason!("a probe returned an unexpected type of response")),
         }
     }
 }

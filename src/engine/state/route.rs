@@ -30,12 +30,14 @@ impl ApiRoute {
     pub fn describe(&self) -> String {
         match (self.direct, self.ready.split_first()) {
             (true, Some((first, _))) => {
-                format!("direct to {first} until the VIP has been well for {}", HumanDuration(VIP_HEALTHY_FOR))
+                format!("direct to {first} until the VIP has been healthy for {}", HumanDuration(VIP_HEALTHY_FOR))
             }
             (true, None) => "direct, but no API server is ready".to_owned(),
-            (false, Some((first, []))) => format!("as configured; ready: {first}"),
-            (false, Some((first, others))) => format!("as configured; ready: {first}, then {}", others.join(", ")),
-            (false, None) => "as configured; no API server is known to be ready".to_owned(),
+            (false, Some((first, []))) => format!("configured endpoint; fallback is {first}"),
+            (false, Some((first, others))) => {
+                format!("configured endpoint; fallback is {first}, then {}", others.join(", "))
+            }
+            (false, None) => "configured endpoint; no API server is known to be ready".to_owned(),
         }
     }
 }

@@ -285,7 +285,7 @@ impl<'a> ClusterView<'a> {
         match self.get::<MachineMetrics>(node).ok() {
             None => Err(self.unknown_reason(node, ProbeKind::MachineMetrics)),
             Some(machine) if machine.filesystems.is_empty() => {
-                Err(UnknownReason::MissingData(ProbeKind::MachineMetrics, reason!("Talos reports no filesystem")))
+                Err(UnknownReason::MissingData(ProbeKind::MachineMetrics, reason!("Talos reports no filesystems")))
             }
             Some(machine) => Ok(&machine.filesystems),
         }
@@ -319,7 +319,7 @@ impl<'a> ClusterView<'a> {
         if !no_cpu_usage || idle_for < VM_IDLE_AFTER {
             return None;
         }
-        Some(format!("has used no processor time for {}", HumanDuration(idle_for)))
+        Some(format!("has used no CPU time for {}", HumanDuration(idle_for)))
     }
 
     /// Returns a node's unexpired Cluster API state and its age.
@@ -500,6 +500,6 @@ pub struct UnreadableCredential {
 
 impl fmt::Display for UnreadableCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "defib's own credential for {} cannot be read: {}", self.purpose, self.reason)
+        write!(f, "cannot read defib's {} credential ({})", self.purpose, self.reason)
     }
 }

@@ -98,7 +98,7 @@ impl RecurrenceTracker {
         if count < RECURRENCE_THRESHOLD {
             return None;
         }
-        Some(format!("{count} times in {}, not now", HumanDuration(RECURRENCE_WINDOW)))
+        Some(format!("{count} times in {}, but not at the moment", HumanDuration(RECURRENCE_WINDOW)))
     }
 }
 

@@ -32,7 +32,8 @@ pub(super) fn check_fault_is_local(ctx: &CheckContext<'_>) -> Result<(), Blocker
         only_speeds_up_apiserver(ctx) && (requires_back_off || ctx.view.back_off(ctx.target_node).is_some());
     if !ctx.similar_nodes.is_empty() && !skips_back_off {
         let reason = reason!(
-            "the same began on {others} at about the same time, so the cause is not on {node}. Check what they share: load balancer, webhooks, network",
+            "the same fault started on {others} at about the same time, so the cause is not local to {node}. Check \
+             shared dependencies (load balancer, webhooks, network)",
             others = ctx.similar_nodes.join(", "),
             node = ctx.target_node
         );
@@ -51,7 +52,8 @@ fn check_peers_not_overloaded(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let overloaded: Vec<bool> = peers.filter_map(|node| is_overloaded(ctx, node)).collect();
     if !overloaded.is_empty() && !overloaded.contains(&false) {
         let reason = reason!(
-            "every API server that still answers is overloaded, and a restart would add to that. Slow down their clients first"
+            "every API server that still responds is overloaded, and a restart would add more load. Throttle the \
+             clients first"
         );
         return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
@@ -82,7 +84,7 @@ fn check_exit_message_not_repeated(ctx: &CheckContext<'_>) -> Result<(), Blocker
     let had_etcd = serving_since.is_some_and(|since| view.now.since(since) > ago + APISERVER_STARTUP_TIMEOUT);
     if exit.cause == ExitCause::NoErrorLogged && had_etcd && view.store.apiserver_exits.is_repeated(node) {
         let reason = reason!(
-            "the API server of {node} ends with the same words at each start, so the cause is not over: {said}",
+            "the API server on {node} exits with the same message on every start, so the cause persists ({said})",
             node,
             said = exit.log_line
         );

@@ -40,7 +40,7 @@ impl ActionLedger {
         }
         if disrupts && let Some(wait) = self.remaining_disruption_spacing(cluster, now) {
             let reason = reason!(
-                "defib waits {spacing} after it rebooted a node, or started, resumed or reset a VM",
+                "defib waits {spacing} after rebooting a node or starting, resuming or resetting a VM",
                 spacing = DISRUPTION_SPACING
             );
             blocking.add(reason, wait);
@@ -49,8 +49,12 @@ impl ActionLedger {
         if exhausted {
             let times = EXHAUSTION_RUNS;
             let within = EXHAUSTION_WINDOW;
-            let reason =
-                reason!("it ran {times} times on {node} within {within} without a lasting cure", times, node, within);
+            let reason = reason!(
+                "this playbook ran {times} times on {node} within {within} without a lasting fix",
+                times,
+                node,
+                within
+            );
             // Waiting does not end the exhaustion, so it adds no retry time.
             blocking.reasons.push(reason);
         }
@@ -64,7 +68,7 @@ impl ActionLedger {
             reason!("{blocks}", blocks = blocking.reasons)
         } else if disrupts {
             let machines = MessageValue::Reasons(", ", disruption_usages);
-            reason!("{used}; taking nodes down: {machines}", used, machines)
+            reason!("{used}; for disruptive repairs, {machines}", used, machines)
         } else {
             reason!("{used}", used)
         };
@@ -86,7 +90,7 @@ impl ActionLedger {
         for (window, scope) in [(node_window, node), (cluster_window, cluster)] {
             let usage = window.describe(scope);
             if let Some(wait) = window.full_for {
-                blocking.add(reason!("limit reached: {said}", said = usage), wait);
+                blocking.add(reason!("rate limit reached ({said})", said = usage), wait);
             }
             usages.push(usage);
         }
@@ -114,7 +118,7 @@ impl ActionLedger {
         for (window, scope) in [(node_window, node.as_str()), (fleet_window, "all clusters")] {
             let usage = window.describe(scope);
             if let Some(wait) = window.full_for {
-                blocking.add(reason!("limit reached for taking nodes down: {said}", said = usage), wait);
+                blocking.add(reason!("rate limit for disruptive repairs reached ({said})", said = usage), wait);
             }
             usages.push(usage);
         }
@@ -155,8 +159,12 @@ fn remaining_wait(wait: Duration, elapsed: Duration) -> Option<Duration> {
 fn describe_backoff(reservation: &Reservation) -> ReasonMessage {
     let Reservation { run, node, effect, .. } = reservation;
     if *effect == RunEffect::Recurred {
-        reason!("the fault on {node} returned after run {run}, so this playbook waits on all nodes", node, run)
+        reason!("the fault on {node} recurred after run {run}, so this playbook is backing off on all nodes", node, run)
     } else {
-        reason!("run {run} did not help on {node}, so this playbook waits on the other nodes", run, node)
+        reason!(
+            "run {run} did not fix the problem on {node}, so this playbook is backing off on the other nodes",
+            run,
+            node
+        )
     }
 }

@@ -132,7 +132,7 @@ impl ChangeTracker {
         let Some(component) = COMPONENTS.get(component) else { return };
         if known != version {
             if !known.is_empty() {
-                let text = format!("{component} on {node} went from {known} to {version}");
+                let text = format!("{component} on {node} changed from {known} to {version}");
                 self.pending.push(change_between(*since, now, ChangeKind::Version, Some(node), text));
             }
             version.clone_into(known);
@@ -189,10 +189,10 @@ impl ChangeTracker {
             }
             let node = vm_ids.iter().find(|(_, id)| Some(**id) == task.guest).map(|(node, _)| node);
             let guest = match task.guest {
-                Some(id) => format!(" for guest {id}"),
+                Some(id) => format!(" for VM {id}"),
                 None => String::new(),
             };
-            let text = format!("{} began the task {}{guest} on {}", task.user, task.kind, host.name);
+            let text = format!("{} started a {} task{guest} on {}", task.user, task.kind, host.name);
             self.pending.extend(change_at(task.started_at, now, ChangeKind::Task, node, text));
         }
     }
@@ -241,8 +241,8 @@ fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterCha
 fn describe_member(member: &EtcdMember) -> String {
     match (member.name.as_str(), member.peer_urls.first()) {
         ("", Some(url)) => format!("a member at {url}"),
-        ("", None) => format!("the member {:x}", member.id),
-        (name, _) => format!("the member {name}"),
+        ("", None) => format!("member {:x}", member.id),
+        (name, _) => format!("member {name}"),
     }
 }
 

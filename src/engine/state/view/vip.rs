@@ -102,7 +102,7 @@ impl<'a> ClusterView<'a> {
         let foreign = |description: String| Some(UnexpectedVipServer { is_cluster_node: false, description });
         match lookup.failure() {
             Some(failure @ (ProbeFailure::Refused | ProbeFailure::Reset)) if self.has_load_balancer() => {
-                cluster_node(format!("the load balancer's host answers, but forwards nothing: {failure}"))
+                cluster_node(format!("the load balancer host is up but is not forwarding traffic ({failure})"))
             }
             Some(ProbeFailure::Refused) => {
                 let holder = match self.store.windows.vip_holder() {
@@ -110,29 +110,30 @@ impl<'a> ClusterView<'a> {
                     _ => self.only_node_where(|node| self.apiserver_refuses(node)),
                 };
                 match holder {
-                    Some(node) => cluster_node(format!("the VIP seems to be on {node}, whose API server does not run")),
-                    None => {
-                        foreign("a machine answers at the VIP, but the API server's port is closed there".to_owned())
+                    Some(node) => {
+                        cluster_node(format!("the VIP appears to be on {node}, where the API server is not running"))
                     }
+                    None => foreign("a host responds at the VIP, but its API server port is closed".to_owned()),
                 }
             }
-            Some(ProbeFailure::Reset) => {
-                foreign("a machine answers at the VIP, but closes every connection".to_owned())
-            }
+            Some(ProbeFailure::Reset) => foreign("a host responds at the VIP but closes every connection".to_owned()),
             // TLS checks the CA of a certificate before its names. So this certificate comes from the cluster's own CA.
             Some(ProbeFailure::Tls { fault: TlsFault::WrongName, .. }) => cluster_node(
-                "the server at the VIP has a certificate of this cluster, but one that does not name this address"
+                "the server at the VIP has a certificate from this cluster's CA, but the VIP is not in its SANs"
                     .to_owned(),
             ),
             Some(failure) if failure.is_inconclusive() => {
                 let all_known = self.nodes().iter().all(|node| self.get::<ApiserverStatus>(node).is_ok());
-                let verdict =
-                    if all_known { "is no API server of this cluster" } else { "may belong to another cluster" };
-                foreign(format!("the server at the VIP {verdict}: {failure}"))
+                let verdict = if all_known {
+                    "is not one of this cluster's API servers"
+                } else {
+                    "may belong to another cluster"
+                };
+                foreign(format!("the server at the VIP {verdict} ({failure})"))
             }
             Some(_) => None,
             None if lookup.facts().is_some() && self.store.windows.is_vip_holder_unknown(self.nodes()) => {
-                foreign("the server at the VIP has a certificate of no API server of this cluster".to_owned())
+                foreign("the certificate served at the VIP matches none of this cluster's API servers".to_owned())
             }
             None => None,
         }

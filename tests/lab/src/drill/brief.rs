@@ -69,7 +69,7 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
     let words: Vec<&str> = subject.split(' ').collect();
     Some(match (label, words.as_slice()) {
         ("incident", _) => {
-            let root = detail.split_once("root ")?.1.trim_start_matches("is ").split([';', ',']).next()?;
+            let root = detail.split_once("root cause is ")?.1.split([';', ',']).next()?;
             let (finding, node) = root.split_once(' ').unwrap_or((root, "cluster"));
             let location = if node == "cluster" { String::new() } else { format!(" on {node}") };
             BriefEvent::context("defib", finding, format!("names a root cause: {finding}{location}"))
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_root_cause_is_shown_once() {
         let mut brief = BriefTimeline::default();
-        let line = "17:03:37Z incident  I-1 open: root apiserver-hung cp2";
+        let line = "17:03:37Z incident  I-1 open: root cause is apiserver-hung cp2";
         assert!(
             brief.select("5.0 s", TimelineSource::Defib, line).unwrap().ends_with("root cause: apiserver-hung on cp2")
         );
@@ -136,7 +136,7 @@ mod tests {
         let mut brief = BriefTimeline::default();
         let mut shown = Vec::new();
         for number in 0..500 {
-            let line = format!("17:03:37Z incident  I-1 open: root finding-{number} cp2");
+            let line = format!("17:03:37Z incident  I-1 open: root cause is finding-{number} cp2");
             shown.extend(brief.select("5.0 s", TimelineSource::Defib, &line));
         }
         shown.push(brief.select("9.0 s", TimelineSource::Defib, DECISION).unwrap());
