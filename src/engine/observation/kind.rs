@@ -127,7 +127,7 @@ probes! {
         name: "talos.kubelet-log", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
         interval: ms(5_000), deadline: ms(3_000), empty_facts: || ProbeData::KubeletLog(Default::default()),
     }
-    /// The node's memory and CPU usage (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
+    /// Node memory and CPU usage (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
     MachineMetrics {
         noun: "the node metrics",
         name: "talos.machine", scope: ProbeScope::Node, path: ProbePath::Talos, requires: ProbeRequirement::Talos,
