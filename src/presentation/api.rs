@@ -38,10 +38,10 @@ pub use check::{CheckReport, ProbeResultJson, build_check_report};
 pub use command::{API_PATH_PREFIX, CONFIG_MISMATCH_HINT, CommandRequest, socket_path};
 pub(crate) use context::TextContext;
 pub use context::WatchedCluster;
+pub(crate) use headline::{CAUSE_NOT_IDENTIFIED, HINT_SEPARATOR, IMPACT_UNKNOWN, is_early, is_symptom};
 pub use headline::{
     CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_STEP_PREFIX, build_headline, finding_steps,
 };
-pub(crate) use headline::{HINT_SEPARATOR, IMPACT_UNKNOWN, is_early, is_symptom};
 pub use level::HealthLevel;
 pub use missing_credentials::{MissingCredential, missing_credentials};
 pub use node_metrics::NodeMetricsJson;
@@ -60,7 +60,7 @@ pub use workers::WorkersJson;
 pub const API_VERSION: u32 = 1;
 
 /// The notice shown with all output about a simulated cluster.
-pub const SIMULATION_NOTICE: &str = "MODEL: a rehearsal on a simulated cluster. Nothing here is real";
+pub const SIMULATION_NOTICE: &str = "SIMULATION: this is a rehearsal, not a real cluster";
 
 /// Identifies a finding by its name and its scope: a node, or `cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -93,7 +93,7 @@ pub struct UnknownFindingJson {
     pub key: FindingKeyJson,
     /// Its layer.
     pub layer: String,
-    /// The class that it would have: `outage`, `degraded`, `risk` or `advice`.
+    /// The finding's class: `outage`, `degraded`, `risk` or `advice`.
     #[serde(default)]
     pub class: String,
     /// Why its state is unknown.
@@ -127,11 +127,11 @@ pub struct PlaybookPlanJson {
     /// Only an operator's permission is missing.
     #[serde(rename = "would")]
     pub would_run: bool,
-    /// It is not expected to run here: it is not armed, changes nothing, or has nothing to do on this node.
+    /// The playbook is not expected to run because it is not allowed, is read-only, or does not apply to this node.
     #[serde(default)]
     #[serde(rename = "aside")]
     pub inapplicable: bool,
-    /// It was never tested on real components.
+    /// The playbook has never been tested on real components.
     #[serde(default)]
     pub unproven: bool,
     /// The checks that passed.
@@ -167,7 +167,7 @@ pub struct BlockerJson {
     #[serde(default)]
     #[serde(rename = "figures")]
     pub values: Value,
-    /// How long it blocks, such as `until etcd-quorum-lost ends`.
+    /// The unblock condition as text.
     #[serde(rename = "lifts")]
     pub unblock_text: String,
     /// The machine-readable category of the event that unblocks it.
@@ -183,9 +183,9 @@ pub struct BlockerJson {
 #[serde(rename_all = "kebab-case")]
 #[serde(rename = "LiftedBy")]
 pub enum UnblockCategory {
-    /// Time alone.
+    /// Only time must pass.
     Time,
-    /// A change of the cluster, or of defib itself.
+    /// The state of the cluster or of defib must change.
     Change,
     /// An operator must act.
     #[serde(rename = "person")]

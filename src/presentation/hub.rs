@@ -35,16 +35,16 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum HubError {
     /// Too many commands are waiting.
-    #[error("{MAX_QUEUED_COMMANDS} commands wait already; try again in a second")]
+    #[error("{MAX_QUEUED_COMMANDS} commands are already queued; try again in a second")]
     QueueFull,
     /// The loop received the command but did not reply in time. It may have been executed.
-    #[error("no answer came within {} s: whether it was done is unknown, see `defib status`", REPLY_TIMEOUT.as_secs())]
+    #[error("timed out after {}s; run `defib status` to see whether the command took effect", REPLY_TIMEOUT.as_secs())]
     Timeout,
     /// The loop received the command and stopped before replying. It may have been executed.
-    #[error("the daemon ended before it answered: whether it was done is unknown, see `defib history`")]
+    #[error("the daemon exited before responding; run `defib history` to see whether the command took effect")]
     Interrupted,
     /// The loop stopped before it received the command.
-    #[error("the daemon is ending; nothing was done")]
+    #[error("the daemon is shutting down; the command was not run")]
     ShuttingDown,
 }
 
@@ -177,7 +177,7 @@ impl StatusHub {
     pub async fn reload(&self, by: String) -> Result<CommandReply, HubError> {
         if self.reloads_rx.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
             return Ok(CommandReply::Refused(
-                "this process loads no configuration while it runs; start it again".to_owned(),
+                "this process cannot reload its configuration; restart it instead".to_owned(),
             ));
         }
         let (reply_tx, reply_rx) = oneshot::channel();
@@ -313,8 +313,7 @@ impl StatusHub {
         self.settings().clusters.iter().all(|cluster| known(&cluster.name))
     }
 
-    /// Returns the state of the worst cluster on one line: `prod: Outage: The API cannot be reached at
-    /// 192.0.2.100:6443.`
+    /// Returns the state of the worst cluster on one line: `prod (Outage): The Kubernetes API is down.`
     pub fn worst_state_line(&self) -> String {
         let settings = self.settings();
         let latest = settings.clusters.iter().map(|cluster| (cluster, self.latest(&cluster.name).1));
@@ -324,7 +323,7 @@ impl StatusHub {
         let worst = latest.rev().max_by_key(|(_, status)| level(status).urgency());
         let Some((cluster, status)) = worst else { return String::new() };
         let headline = api::build_headline(cluster.text_context(settings.mode), status.as_deref());
-        format!("{}: {}: {}", cluster.name, headline.state.title(), headline.sentence)
+        format!("{} ({}): {}", cluster.name, headline.state.title(), headline.sentence)
     }
 
     /// The newest revision of a cluster's status, or of everything if `cluster` is empty.

@@ -71,18 +71,18 @@ impl FaultOnset<'_> {
         changes.iter().max_by_key(rank)
     }
 
-    /// Formats how long before the fault a change happened, such as `12m before`.
+    /// Formats how long before the fault a change happened, such as `12m earlier`.
     pub(crate) fn format_lead_time(&self, change: &ClusterChange) -> String {
         match self.began.since(change.latest).as_secs() {
-            0 => "at about that time".to_owned(),
-            seconds @ ..60 => format!("{seconds}s before"),
-            seconds => format!("{} before", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
+            0 => "at about the same time".to_owned(),
+            seconds @ ..60 => format!("{seconds}s earlier"),
+            seconds => format!("{} earlier", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
         }
     }
 }
 
-/// Summarizes the hour before `since_ms`: `suspect, 12m before: new Helm release a/b; 2 other changes`. Returns `None`
-/// if nothing is wrong or no change is known.
+/// Summarizes the hour before `since_ms`: `possible trigger, 12m earlier: new Helm release a/b; 2 other changes`.
+/// Returns `None` if nothing is wrong or no change is known.
 pub(crate) fn summarize_changes(
     status: &ClusterStatus,
     root: Option<&FindingKey>,
@@ -95,7 +95,7 @@ pub(crate) fn summarize_changes(
     let fault = FaultOnset { finding: root.rule, nodes, began };
     let before: Vec<&ClusterChange> = status.changes.iter().filter(|change| change.may_precede(began)).collect();
     let first = fault.most_relevant(&before, |change| *change)?;
-    let suspect = if fault.is_suspect(first) { "suspect, " } else { "" };
+    let suspect = if fault.is_suspect(first) { "possible trigger, " } else { "" };
     let others = match before.len() - 1 {
         0 => String::new(),
         1 => "; 1 other change".to_owned(),

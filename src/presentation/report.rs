@@ -26,7 +26,7 @@ use crate::api::{self, HealthLevel};
 
 /// Words the root finding's `title` as a cause. A symptom is not a cause.
 fn cause_text(finding: &str, title: String) -> String {
-    if api::is_symptom(finding) { format!("not known why {title}") } else { title }
+    if api::is_symptom(finding) { format!("not identified (the symptom was that {title})") } else { title }
 }
 
 /// Returns who was affected longest while the cluster was at its worst, and the first record that says so. `rows`

@@ -14,14 +14,14 @@ use super::{CliExit, OutputFormat, build_runtime, check, print_json, print_style
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib audit\n  \
-    defib audit --output json | jq '.[0].advice[].next'\n\n\
-    Exit codes: 0 the clusters were looked at, 2 misuse, 4 unknown")]
+                  defib audit\n  \
+                  defib audit --output json | jq '.[0].advice[].next'\n\nExit codes: 0 audit completed, 2 usage \
+                  error, 4 cluster state unknown")]
 pub(super) struct AuditArgs {
-    /// Only this cluster
+    /// Limit the output to this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
@@ -50,13 +50,13 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
     }
     if config.clusters.iter().all(|cluster| cluster.hypervisor.is_none()) {
         print_styled("");
-        let text = "If the nodes are VMs on Proxmox: with `hypervisor` in defib.yaml, defib also checks their hosts.";
+        let text = "If the nodes are Proxmox VMs, add `hypervisor` to defib.yaml to audit their hosts as well.";
         wrap(text, 0, COLUMNS).iter().for_each(|line| print_styled(line));
     }
     if config.logs.is_none() && config.clusters.iter().any(|cluster| cluster.talos.is_some()) {
         print_styled("");
-        let text = "With `logs: { listen: ADDRESS:6050 }` in defib.yaml, defib keeps the last log lines of a machine that \
-            fails. This command then prints the patch for Talos.";
+        let text = "To keep the last log lines of a failed node, add `logs: { listen: ADDRESS:6050 }` to defib.yaml. \
+                    Then run this command again to get the Talos patch.";
         wrap(text, 0, COLUMNS).iter().for_each(|line| print_styled(line));
     }
     exit
@@ -100,16 +100,16 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
     let is_blind_spot = |finding: &&OpenFindingJson| diagnosis::limits_visibility(&finding.key.finding);
     let blind_spots: Vec<&OpenFindingJson> = report.state.findings.iter().filter(is_blind_spot).collect();
     let summary = match report.advice.len() {
-        0 if !blind_spots.is_empty() => "nothing to improve, as far as defib can see".to_owned(),
-        0 => "nothing to improve".to_owned(),
-        1 => "1 thing to improve".to_owned(),
-        count => format!("{count} things to improve"),
+        0 if !blind_spots.is_empty() => "no recommendations, but some checks could not run".to_owned(),
+        0 => "no recommendations".to_owned(),
+        1 => "1 recommendation".to_owned(),
+        count => format!("{count} recommendations"),
     };
     let state = report.state.headline.state;
     let mut lines = vec![format!("{}: {summary}", report.state.cluster)];
     if state.urgency() > HealthLevel::Risk.urgency() {
         let state = state.title().to_lowercase();
-        lines.push(format!("  The cluster is not well at the moment ({state}). First run: {command_prefix} check"));
+        lines.push(format!("  The cluster is not healthy ({state}). Run this first: {command_prefix} check"));
     }
     for finding in blind_spots {
         let text =

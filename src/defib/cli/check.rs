@@ -43,25 +43,25 @@ const WAIT_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(3), Durat
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib check\n  \
-    defib check --wait healthy --timeout 5m && echo 'go on with the next node'\n  \
-    defib check --cluster prod --output json | jq '.[0].root'\n\n\
-    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict. \
-    With --wait: 0 as soon as it is so, else the code of the last look")]
+                  defib check\n  \
+                  defib check --wait healthy --timeout 5m && echo 'continue with the next node'\n  \
+                  defib check --cluster prod --output json | jq '.[0].root'\n\nExit codes: 0 healthy or at risk, 1 \
+                  outage, 2 usage error, 4 unknown, 5 degraded (or at risk with --strict). With --wait, the exit \
+                  code is 0 once the state is reached, or that of the last check after a timeout")]
 pub(super) struct CheckArgs {
-    /// Only this cluster
+    /// Limit the output to this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
-    /// End with 5 also where a cluster is at risk
+    /// Also exit with code 5 if a cluster is at risk
     #[arg(long)]
     strict: bool,
-    /// Look again, every 3 to 15 seconds, until every cluster is in this state
+    /// Repeat the check every 3 to 15 seconds until all clusters reach this state
     #[arg(long, value_name = "STATE", value_enum)]
     wait: Option<WaitCondition>,
-    /// How long --wait goes on, such as 90s or 1h (default: 10m)
+    /// Timeout for --wait, such as 90s or 1h (default: 10m)
     #[arg(long, value_name = "DURATION", requires = "wait", value_parser = super::parse_duration)]
     timeout: Option<Duration>,
 }
@@ -69,9 +69,9 @@ pub(super) struct CheckArgs {
 /// What `--wait` waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum WaitCondition {
-    /// Every node does its part. With --strict, no risk is open either
+    /// All nodes are healthy (with --strict, also no open risks)
     Healthy,
-    /// People can use the cluster, even if it is degraded
+    /// The cluster is available, even if degraded
     Usable,
 }
 
@@ -93,7 +93,7 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
     let daemon_running = defib_journal::writer_pid(&config.journal_dir).is_some();
     // The suggested next steps in a rehearsal also name this command.
     if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && is_rehearsal(&config) {
-        print_error("defib: a model has no addresses to look at, so this is what `defib status` shows");
+        print_error("defib: a simulated cluster cannot be probed; showing `defib status` instead");
         return status::main(&status::StatusArgs::default(), &config);
     }
     if let Err(exit) = reject_rehearsal(&config) {
@@ -108,7 +108,7 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
         Err(exit) => return exit,
     };
     if !daemon_running {
-        bind_warnings(&config).for_each(|text| print_error(&format!("defib: {text}")));
+        bind_warnings(&config).for_each(|text| print_error(&format!("warning: {text}")));
     }
     let reports = runtime.block_on(check_until_condition(args, &config, multi_cluster, playbooks));
     let worst = reports.iter().map(|report| args.exit_code(report)).max().unwrap_or(CliExit::Success);
@@ -149,14 +149,17 @@ async fn check_until_condition(
         let ClusterStateJson { cluster, headline, root, .. } = &worst.state;
         let remaining = limit.saturating_sub(started.elapsed());
         if remaining.is_zero() {
-            print_error(&format!("defib: timeout: {cluster} is still not as you asked after {}", HumanDuration(limit)));
+            print_error(&format!("defib: {cluster} did not reach the requested state within {}", HumanDuration(limit)));
             return reports;
         }
         let current = Some((cluster.clone(), headline.state, root.clone()));
         if current != last_printed {
             let remaining = HumanDuration(Duration::from_secs(remaining.as_secs() + 1));
-            let state = headline.state.title();
-            print_error(&format!("defib: waiting up to {remaining}. {cluster}: {state}: {}", headline.sentence));
+            let state = headline.state.title().to_lowercase();
+            print_error(&format!(
+                "defib: waiting up to {remaining}; {cluster} is in state \"{state}\". {}",
+                headline.sentence
+            ));
         }
         last_printed = current;
         sleep((started.elapsed() / 4).clamp(WAIT_INTERVAL_RANGE.0, WAIT_INTERVAL_RANGE.1).min(remaining)).await;
@@ -184,10 +187,9 @@ async fn fetch_broken_safety_nets(config: &Config) -> BTreeMap<ClusterId, String
 
 /// Returns a warning for each address that the daemon could not bind. Call only when no daemon is running.
 fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
-    let fallbacks = config
-        .clusters
-        .iter()
-        .filter_map(|cluster| Some((format!("lifeline of {}", cluster.name), cluster.api_fallback.as_ref()?.listen?)));
+    let fallbacks = config.clusters.iter().filter_map(|cluster| {
+        Some((format!("the API fallback of {}", cluster.name), cluster.api_fallback.as_ref()?.listen?))
+    });
     let metrics = config.metrics_listen.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
     fallbacks.chain(metrics).filter_map(|(label, address)| {
         let error = std::net::TcpListener::bind(address).err()?;
@@ -195,7 +197,7 @@ fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
         if error.kind() == ErrorKind::PermissionDenied {
             return None;
         }
-        Some(format!("warning: {label}: defib could not listen on {address}: {error}"))
+        Some(format!("cannot listen on {address} for {label} ({error})"))
     })
 }
 
@@ -268,7 +270,7 @@ impl ClusterChecker<'_> {
         // The report omits risks when the screen is full, so print these separately.
         if first_pass {
             for text in BTreeSet::from_iter(broken_nets.values()) {
-                print_error(&format!("defib: warning: {text}"));
+                print_error(&format!("warning: {text}"));
             }
         }
         for observation in &mut observations {

@@ -19,28 +19,29 @@ use super::{
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib explain                                  every cluster\n  \
-    defib explain prod --playbook restart-kubelet  one playbook, with every check\n  \
-    defib explain prod --node cp2 --output json\n  \
-    defib explain --all                            every playbook on every node, and why it would run or not\n\n\
-    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict")]
+                  defib explain                                  all clusters\n  \
+                  defib explain prod --playbook restart-kubelet  one playbook with all its checks\n  \
+                  defib explain prod --node cp2 --output json\n  \
+                  defib explain --all                            all playbooks on all nodes, and what blocks \
+                  them\n\nExit codes: 0 healthy or at risk, 1 outage, 2 usage error, 4 unknown, 5 degraded (or at \
+                  risk with --strict)")]
 pub(super) struct ExplainArgs {
-    /// Only this cluster
+    /// Limit the output to this cluster
     #[arg(value_name = "CLUSTER")]
     cluster: Option<String>,
-    /// Only this playbook, also where no open finding calls for it
+    /// Show only this playbook, even if no open finding triggers it
     #[arg(long, value_name = "NAME")]
     playbook: Option<String>,
-    /// Only this node, also where no open finding calls for anything there
+    /// Show only this node, even if it has no open findings
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Every playbook on every node, also those that no open finding calls for, and what blocks each
+    /// Show all playbooks on all nodes and what blocks them, even if no open finding triggers them
     #[arg(long)]
     all: bool,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
-    /// End with 5 also where a cluster is at risk
+    /// Also exit with code 5 if a cluster is at risk
     #[arg(long)]
     strict: bool,
 }
@@ -73,7 +74,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
             if let Err(exit) = reject_rehearsal(&config) {
                 return exit;
             }
-            print_error(&format!("defib: {error}; what follows was seen once, by one look"));
+            print_error(&format!("defib: {error}; running a one-time check instead"));
             if let Some(text) = ignored_options_warning(args, &config) {
                 print_error(&text);
             }
@@ -129,7 +130,7 @@ fn validate_args(args: &ExplainArgs, config: &Config, playbooks: &[Playbook]) ->
     if let Some(name) = args.playbook.as_deref()
         && !names.contains(&name)
     {
-        print_error(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
+        print_error(&format!("defib: unknown playbook {name}; {}", suggest_or_list(name, &names, "the playbooks are")));
         return Err(CliExit::UsageError);
     }
     Ok(())
@@ -157,7 +158,7 @@ fn ignored_options_warning(args: &ExplainArgs, config: &Config) -> Option<String
         format!(" --cluster {}", args.cluster.as_deref().unwrap_or("NAME"))
     };
     let command = format!("{} recover --dry-run{cluster} {options}", self_invocation(config));
-    Some(format!("defib: one look ignores {options}. To see what playbooks would do: {command}"))
+    Some(format!("defib: a one-time check ignores {options}. To see what playbooks would do, run: {command}"))
 }
 
 async fn fetch_explanations(
@@ -190,7 +191,7 @@ fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, comm
     let state = &explanation.state;
     let mut notices = plan::daemon_notices(state);
     if state.mode != "observe" && state.pauses.is_empty() && state.headline.state != HealthLevel::Healthy {
-        notices.push("  first   `defib pause --reason WHY`, if you restart a node yourself".to_owned());
+        notices.push("  note    Run `defib pause --reason WHY` before you restart a node manually.".to_owned());
     }
     let mut lines = status_screen::render_explain(state, &notices, command_prefix);
     lines.push(String::new());
@@ -210,16 +211,16 @@ fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, comm
 /// Renders the active run, the playbooks that would run, and the blockers of the rest.
 fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String> {
     let allowed = match state.allowed_playbooks.len() {
-        0 => "nothing".to_owned(),
+        0 => "none".to_owned(),
         1..=MAX_LISTED_PLAYBOOKS => state.allowed_playbooks.join(", "),
         count => format!("{count} playbooks"),
     };
-    let mut lines = vec![format!("PLAYBOOKS in mode {}; allowed: {allowed}", state.mode)];
+    let mut lines = vec![format!("PLAYBOOKS ({} mode; allowed: {allowed})", state.mode)];
     if let Some(reason) = &state.without_journal {
-        lines.push(format!("  nothing, ever: {reason}"));
+        lines.push(format!("  Repairs are disabled ({reason})."));
     }
     if let Some(reason) = &state.observe_only_reason {
-        lines.push(format!("  nothing, until that is mended: {reason}"));
+        lines.push(format!("  Repairs are disabled until this is fixed ({reason})."));
     }
     let is_selected = |playbook: &str, node: &str| {
         args.playbook.as_ref().is_none_or(|name| playbook == *name)
@@ -227,7 +228,7 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
     };
     let run = state.run.as_ref().filter(|run| is_selected(&run.playbook, &run.node));
     if let Some(run) = run {
-        lines.push(format!("  {} {}: {}", run.playbook, run.node, run.phase));
+        lines.push(format!("  {} on {} {}", run.playbook, run.node, run.phase));
     }
     let is_shown = |plan: &&PlaybookPlanJson| {
         let is_running = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
@@ -237,13 +238,13 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
     };
     let plans: Vec<&PlaybookPlanJson> = state.decisions.iter().filter(is_shown).collect();
     if plans.is_empty() && run.is_none() {
-        lines.push("  nothing: no open finding calls for a playbook that is allowed".to_owned());
+        lines.push("  No allowed playbook matches an open finding.".to_owned());
     }
     for plan in plans.iter().filter(|plan| plan.would_run) {
         let pending: Vec<&str> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
         let pending =
-            if pending.is_empty() { "starts now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
-        lines.push(format!("  {} {}: {pending}", plan.playbook, plan.node));
+            if pending.is_empty() { "starting now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
+        lines.push(format!("  {} on {}: {pending}", plan.playbook, plan.node));
         if plan.unproven {
             lines.push(plan::UNPROVEN_WARNING.to_owned());
         }
@@ -258,7 +259,7 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
         lines_by_blocker(blocked).iter().map(|text| format!("  {text}")).collect()
     };
     if !blocked.is_empty() {
-        lines.push("BLOCKED, and by what".to_owned());
+        lines.push("BLOCKED".to_owned());
     }
     lines.extend(blocked);
     lines

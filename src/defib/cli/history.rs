@@ -21,27 +21,27 @@ const BLOCKER_KIND: &str = "hold";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib history --limit 50\n  \
-    defib history --actions     what defib changed, and how to undo it\n  \
-    defib history --row 1234    the row that a report cites as [#1234]\n  \
-    defib history --cluster prod --output json | jq '.intents'")]
+                  defib history --limit 50\n  \
+                  defib history --actions     changes that defib made, with undo commands\n  \
+                  defib history --row 1234    the row that a report cites as [#1234]\n  \
+                  defib history --cluster prod --output json | jq '.intents'")]
 pub(super) struct HistoryArgs {
-    /// Only this cluster
+    /// Limit the output to this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// At most so many lines, the newest
+    /// Number of most recent rows to show
     #[arg(short = 'n', long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Only what defib did, with the commands to undo it
+    /// Show only defib's actions, with undo commands
     #[arg(long)]
     actions: bool,
-    /// Also show when a check blocked a playbook (JSON has these rows anyway, except with --actions)
+    /// Include playbooks blocked by a safety check (always included in JSON, except with --actions)
     #[arg(long)]
     blocks: bool,
-    /// Only the row with this number, with everything that it says
+    /// Show one journal row in full
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["cluster", "limit", "actions", "blocks"])]
     row: Option<i64>,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
@@ -77,7 +77,7 @@ fn list_history(
     let damaged: Vec<String> = damaged.into_iter().flatten().collect();
     if !damaged.is_empty() {
         let journal = config.journal_dir.display();
-        print_error(&format!("defib: rows of the journal in {journal} were not understood: {}", damaged.join(", ")));
+        print_error(&format!("defib: skipped unreadable rows in the journal in {journal} ({})", damaged.join(", ")));
     }
     if args.output == OutputFormat::Json {
         let renames = reader.renames()?;
@@ -93,19 +93,19 @@ fn list_history(
     print_rows(&records.rows, config);
     let shown = records.rows.len() as u64;
     if total > shown + records.unreadable.count {
-        let actions = if args.actions { "" } else { ", `--actions` only what defib did" };
+        let actions = if args.actions { "" } else { ", or `--actions` for defib's actions only" };
         print_error(&format!(
-            "defib: these are the newest {shown} of {total} lines; `--limit {total}` shows all{actions}"
+            "defib: showing the last {shown} of {total} rows; use `--limit {total}` for all{actions}"
         ));
     }
     let blocker_rows = reader.count(&RecordFilter { cluster, kinds: &[BLOCKER_KIND], ..RecordFilter::default() })?;
     if blocker_rows > 0 && !args.blocks && !args.actions {
-        print_error("defib: blocked playbooks are hidden; `--blocks` shows them");
+        print_error("defib: blocked playbooks are hidden; use `--blocks` to show them");
     } else if total == 0 {
-        let subject = if args.actions { "no action" } else { "nothing" };
+        let subject = if args.actions { "no actions" } else { "no events" };
         print_error(&match &args.cluster {
-            Some(name) => format!("defib: {subject} of {name} in the journal"),
-            None => format!("defib: the journal holds {subject} yet"),
+            Some(name) => format!("defib: the journal has {subject} for {name}"),
+            None => format!("defib: the journal has {subject} yet"),
         });
     }
     Ok(CliExit::Success)
@@ -162,8 +162,12 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     let Some(row) = page.rows.first() else {
         let journal = config.journal_dir.display();
         print_error(&match page.unreadable.count {
-            0 => format!("defib: the journal in {journal} has no row {seq}: `defib history` shows the newest"),
-            _ => format!("defib: row {seq} of the journal in {journal} is damaged: `defib history` shows the others"),
+            0 => format!(
+                "defib: row {seq} not found in the journal in {journal}; run `defib history` to list recent rows"
+            ),
+            _ => format!(
+                "defib: row {seq} of the journal in {journal} is corrupt; run `defib history` to list the other rows"
+            ),
         });
         return CliExit::UsageError;
     };

@@ -11,10 +11,10 @@ const MAX_LISTED_INCIDENTS: usize = 8;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct IncidentSelector {
-    /// The incident, such as I-1 (default: the newest outage; without one, the newest incident)
+    /// Incident ID, such as I-1 (default: the latest outage, or the latest incident if there was no outage)
     #[arg(value_name = "INCIDENT")]
     incident: Option<String>,
-    /// The cluster, where several have such an incident
+    /// Cluster name, if the incident ID exists in several clusters
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 }
@@ -50,7 +50,7 @@ impl IncidentSelector {
             incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
         if truncated {
             print_error(&format!(
-                "defib: {} has more than {MAX_ROWS} rows in the journal; the oldest are left out",
+                "defib: {} has more than {MAX_ROWS} journal rows; the oldest are omitted",
                 incident.id
             ));
         }
@@ -75,18 +75,19 @@ impl IncidentSelector {
     ) -> Result<&'a IncidentEntry, CliExit> {
         let journal = config.journal_dir.display();
         let damage_note = match damaged.describe("record", "seq") {
-            Some(rows) => format!("; damaged rows may have told of one: {rows}"),
+            Some(rows) => format!("; corrupt rows may hide an incident ({rows})"),
             None => String::new(),
         };
         let Some(newest) = known.iter().find(|incident| incident.outage).or(known.first()) else {
             print_error(&format!(
-                "defib: the journal in {journal} has no incident{damage_note}; `defib history` shows what it has"
+                "defib: no incidents found in the journal in {journal}{damage_note}; run `defib history` to list all \
+                 events"
             ));
             return Err(CliExit::Unknown);
         };
         let multi_cluster = known.iter().any(|incident| incident.cluster != newest.cluster);
         let label = |incident: &IncidentEntry| {
-            if multi_cluster { format!("{} of {}", incident.id, incident.cluster) } else { incident.id.clone() }
+            if multi_cluster { format!("{} ({})", incident.id, incident.cluster) } else { incident.id.clone() }
         };
         let label_list = |incidents: &[IncidentEntry]| {
             incidents.iter().take(MAX_LISTED_INCIDENTS).map(label).collect::<Vec<_>>().join(", ")
@@ -99,7 +100,9 @@ impl IncidentSelector {
                 let id = &newest.id;
                 let cluster = &newest.cluster;
                 let others = label_list(&others);
-                print_error(&format!("defib: {id} of {cluster} is the newest {kind}; there are also {others}"));
+                print_error(&format!(
+                    "defib: showing {id}, the latest {kind} (cluster {cluster}). Other incidents: {others}"
+                ));
             }
             return Ok(newest);
         };
@@ -108,9 +111,9 @@ impl IncidentSelector {
         match matching.as_slice() {
             &[incident] => Ok(incident),
             [] => {
-                let others = format!("the newest are {}", label_list(known));
+                let others = format!("the most recent are {}", label_list(known));
                 print_error(&format!(
-                    "defib: the journal in {journal} has no incident {requested}; {others}{damage_note}"
+                    "defib: incident {requested} not found in the journal in {journal}; {others}{damage_note}"
                 ));
                 Err(CliExit::UsageError)
             }
@@ -118,7 +121,8 @@ impl IncidentSelector {
                 let clusters: Vec<&str> = ambiguous.iter().map(|incident| incident.cluster.as_str()).collect();
                 let clusters = clusters.join(", ");
                 print_error(&format!(
-                    "defib: several clusters have an incident {requested}; name one with --cluster: {clusters}"
+                    "defib: incident {requested} exists in several clusters ({clusters}); select a cluster with \
+                     --cluster"
                 ));
                 Err(CliExit::UsageError)
             }

@@ -17,15 +17,15 @@ use crate::compose;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib report                     the newest outage\n  \
-    defib report I-7 > I-7.md        to share it\n  \
-    defib report I-7 --output json | jq '.timeline'\n\n\
-    Each number in brackets is a row of the journal: `defib history --row 1234` shows it.\n\n\
-    Exit codes: 0 written, 2 misuse, or no such incident, 4 there is no journal, or no incident in it")]
+                  defib report                     the latest outage\n  \
+                  defib report I-7 > I-7.md        save a report to share\n  \
+                  defib report I-7 --output json | jq '.timeline'\n\nNumbers in brackets are journal rows. To show a \
+                  row, run `defib history --row 1234`.\n\nExit codes: 0 success, 2 usage error or incident not \
+                  found, 4 no journal or no incidents")]
 pub(super) struct ReportArgs {
     #[command(flatten)]
     selector: IncidentSelector,
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }

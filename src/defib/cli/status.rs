@@ -31,19 +31,18 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib status\n  \
-    defib status --watch\n  \
-    defib status --output json | jq '.clusters[0].pauses'\n\n\
-    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, or no daemon answers, 5 degraded, or at risk \
-    with --strict")]
+                  defib status\n  \
+                  defib status --watch\n  \
+                  defib status --output json | jq '.clusters[0].pauses'\n\nExit codes: 0 healthy or at risk, 1 \
+                  outage, 2 usage error, 4 unknown or daemon not responding, 5 degraded (or at risk with --strict)")]
 pub(super) struct StatusArgs {
-    /// How to write the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
-    /// End with 5 also where a cluster is at risk
+    /// Also exit with code 5 if a cluster is at risk
     #[arg(long)]
     strict: bool,
-    /// Go on until Ctrl-C: a terminal is redrawn every 2 seconds, a pipe gets each change (JSON: a line each)
+    /// Refresh every 2 seconds until Ctrl-C; in a pipe, print each change (one line per change for JSON)
     #[arg(short, long)]
     watch: bool,
 }
@@ -138,12 +137,12 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     }
     let warning = match holder {
         _ if matches!(daemon_error, Some(DaemonClientError::VersionMismatch(_))) => {
-            "? defib runs in another version; what follows is from its journal".to_owned()
+            "? The daemon runs a different version of defib. Showing data from its journal.".to_owned()
         }
         Some(pid) => unresponsive_line(pid, last_ms, now_ms),
         // The times in the journal are the model's, so no age is shown.
-        None if history.simulated => "? the rehearsal is over; what follows is how it ended".to_owned(),
-        None if is_port_in_use(config) => format!("? what follows may be old: {}", no_journal_message(config)),
+        None if history.simulated => "? The rehearsal has ended. Showing its final state.".to_owned(),
+        None if is_port_in_use(config) => format!("? This data may be stale: {}", no_journal_message(config)),
         None => not_running_line(last_ms, now_ms),
     };
     let watched: Vec<_> =
@@ -166,9 +165,9 @@ pub fn render_status(
     let pause_hint = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
         String::new()
     } else {
-        format!(". Before you restart a node yourself: `{command_prefix} pause --reason WHY`")
+        format!(" Before you restart a node manually, run `{command_prefix} pause --reason WHY`.")
     };
-    let footer = [format!("defib runs in mode {mode}{pause_hint}"), format!("MORE  {command_prefix} explain")];
+    let footer = [format!("defib is in {mode} mode.{pause_hint}"), format!("MORE  {command_prefix} explain")];
     render_clusters(states, (Vec::new(), notes.into_iter().chain(footer).collect()), history, command_prefix)
 }
 
@@ -222,7 +221,7 @@ fn render_clusters(
     [before, lines, last, after].concat()
 }
 
-/// `last: restart-kubelet on cp1 worked, 2026-02-17T00:11:55Z`.
+/// `LAST  restart-kubelet on cp1 succeeded (2026-02-17T00:11:55Z)`.
 fn last_action_line(history: &JournalHistory) -> Option<String> {
     let (cluster, (row, body)) = history.last_action.as_ref()?;
     let summary = if let Some(run) = history.cluster(cluster).runs.last()
@@ -230,12 +229,12 @@ fn last_action_line(history: &JournalHistory) -> Option<String> {
         && end.seq == row.seq
         && result.outcome() == Some(RunOutcome::Recovered)
     {
-        format!("{} on {} worked", run.decision.1.playbook, run.decision.1.node)
+        format!("{} on {} succeeded", run.decision.1.playbook, run.decision.1.node)
     } else {
         let line = line::from_body(body)?;
         format!("{} {}", line.label, line.text)
     };
-    Some(format!("last: {summary}, {}", wall_clock::format_date_time(row.at_ms)))
+    Some(format!("LAST  {summary} ({})", wall_clock::format_date_time(row.at_ms)))
 }
 
 fn fetch_status(config: &Config) -> LiveStatus {
@@ -247,20 +246,21 @@ fn fetch_status(config: &Config) -> LiveStatus {
 fn not_running_line(last_ms: Option<i64>, now_ms: i64) -> String {
     match last_ms {
         Some(last_ms) => {
-            format!("? defib does not run since {}; what follows is that old", format_age(last_ms, now_ms))
+            format!("? defib is not running. Showing data from {}.", format_age(last_ms, now_ms))
         }
-        None => "? defib does not run, and has written nothing".to_owned(),
+        None => "? defib is not running, and its journal is empty.".to_owned(),
     }
 }
 
 /// Returns the warning for a process that holds the journal lock but does not respond: it is still reading the journal,
 /// or it hangs.
 fn unresponsive_line(pid: u32, last_ms: Option<i64>, now_ms: i64) -> String {
-    let last = last_ms.map_or("nothing is written yet".to_owned(), |last_ms| {
-        format!("the last sign of life is of {}, and what follows is that old", format_age(last_ms, now_ms))
+    let last = last_ms.map_or("The journal is empty.".to_owned(), |last_ms| {
+        format!("Showing data from {}.", format_age(last_ms, now_ms))
     });
     format!(
-        "? defib (process {pid}) does not answer, so nothing is watched. Restart it, as a service with `sudo systemctl restart defib`; {last}"
+        "? defib (PID {pid}) is not responding, so no cluster is monitored. Restart defib, for example with `sudo \
+         systemctl restart defib`. {last}"
     )
 }
 

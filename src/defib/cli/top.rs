@@ -36,13 +36,12 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib top\n  \
-    defib top --cluster prod\n  \
-    ssh -t HOST sudo defib top\n\n\
-    Press ? for the keys, and q to leave. Without a terminal: defib status --watch\n\n\
-    Exit codes: 0 you left it, 2 misuse or no terminal, 4 the terminal failed")]
+                  defib top\n  \
+                  defib top --cluster prod\n  \
+                  ssh -t HOST sudo defib top\n\nPress ? for help and q to quit. Without a terminal, use `defib \
+                  status --watch`.\n\nExit codes: 0 normal exit, 2 usage error or no terminal, 4 terminal error")]
 pub(super) struct TopArgs {
-    /// Begin with this cluster; else the screen follows the one that is worst off
+    /// Cluster to show first (default: the cluster in the worst state)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 }
@@ -56,7 +55,8 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
     let command_prefix = self_invocation(config);
     if !io::stdin().is_terminal() || !output::is_ansi_terminal() {
         print_error(&format!(
-            "defib: top needs a terminal (over SSH: ssh -t). Without one: {command_prefix} status --watch"
+            "defib: top requires a terminal (use ssh -t over SSH). Without a terminal, run: {command_prefix} status \
+             --watch"
         ));
         return CliExit::UsageError;
     }
@@ -67,7 +67,7 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
     match runtime.block_on(run_event_loop(TopScreen::new(command_prefix, args.cluster.clone()), config)) {
         Ok(()) => CliExit::Success,
         Err(error) => {
-            print_error(&format!("defib: the terminal cannot be used: {error}"));
+            print_error(&format!("defib: cannot use the terminal ({error})"));
             CliExit::Unknown
         }
     }
@@ -141,12 +141,14 @@ async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdat
 fn error_hint(error: &DaemonClientError, config: &Config) -> String {
     match error {
         DaemonClientError::NotListening(_) if super::is_rehearsal(config) => {
-            "The rehearsal is over. `defib history` shows it.".to_owned()
+            "The rehearsal has ended. Run `defib history` to see its events.".to_owned()
         }
         DaemonClientError::NotListening(_) if defib_journal::writer_pid(&config.journal_dir).is_none() => {
-            "defib does not run, so nothing is watched. Start it: `defib run`. Or look once: `defib check`.".to_owned()
+            "defib is not running, so no cluster is monitored. Start defib with `defib run`, or run `defib check` \
+             for a one-time check."
+                .to_owned()
         }
-        error => format!("No answer: {error}. To look without the daemon: `defib check`."),
+        error => format!("Cannot query the daemon ({error}). Run `defib check` to check without the daemon."),
     }
 }
 

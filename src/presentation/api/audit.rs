@@ -167,13 +167,19 @@ pub fn add_log_shipping_advice(
         ["talosctl", "-n", &addresses, "patch mc --mode no-reboot -p", &services_patch, "-p", &kernel_patch].join(" ");
     let mut next_steps = Vec::new();
     if receiver.ip().is_loopback() && nodes.iter().any(|node| !node.address.is_loopback()) {
-        next_steps
-            .push(format!("The nodes cannot reach {receiver}. First set `logs.listen` to an address that they reach."));
+        next_steps.push(format!(
+            "The nodes cannot reach {receiver}. First set `logs.listen` to an address that they can reach."
+        ));
     }
     next_steps.extend([
-        format!("Open {receiver} to the nodes. If they have the patch already, see who sends lines: `defib logs`."),
-        "If the nodes also send logs to another place, write udp:// for tcp://. Otherwise those logs wait while defib's host is off.".to_owned(),
-        "Apply this patch once, with your admin talosconfig. It needs no reboot:".to_owned(),
+        format!(
+            "Allow traffic from the nodes to {receiver}. If they are already patched, check which nodes send \
+                 logs: `defib logs`."
+        ),
+        "If the nodes also send logs to another destination, replace tcp:// with udp://. Otherwise those logs are \
+         delayed while defib's host is down."
+            .to_owned(),
+        "Apply this patch once with your admin talosconfig (no reboot required):".to_owned(),
     ]);
     advice.push(AdviceJson {
         finding: LOGS_NOT_SHIPPED,
@@ -181,7 +187,7 @@ pub fn add_log_shipping_advice(
         title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
         evidence: match open {
             Some(open) => open.evidence,
-            None => vec!["defib has no log line from there".to_owned()],
+            None => vec!["defib has received no logs from these nodes".to_owned()],
         },
         next_steps,
         command: Some(command),
@@ -197,11 +203,12 @@ fn old_destination_steps(addresses: &str) -> Vec<FollowUpStep> {
     let patch = "'{machine: {logging: {destinations: [{endpoint: \"OLD\", $patch: delete}]}}}'";
     vec![
         FollowUpStep {
-            text: "The patch keeps earlier destinations, and an unreachable one delays all logs. List them:",
+            text: "The patch keeps existing destinations, and an unreachable destination delays all logs. List the \
+                   destinations:",
             command: talosctl("get mc -o yaml | grep -B1 json_lines"),
         },
         FollowUpStep {
-            text: "If defib had another address before, remove that endpoint. Write it in place of OLD:",
+            text: "If defib's address has changed, remove the old endpoint (replace OLD with its URL):",
             command: talosctl(&format!("patch mc --mode no-reboot -p {patch}")),
         },
     ]

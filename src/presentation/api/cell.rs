@@ -13,13 +13,15 @@ use super::{ClusterStateJson, HealthLevel, OpenFindingJson, StateSource, Unknown
 
 /// While one of these is open, no etcd member works: a working member would prove that there is quorum.
 const NO_LEADER_FINDINGS: [&str; 2] = [diagnosis::ETCD_QUORUM_LOST, diagnosis::ETCD_NO_LEADER];
-const NOT_WATCHED: &str = "not watched";
+const NOT_MONITORED: &str = "not monitored";
+/// The same label in older journals.
+const LEGACY_NOT_MONITORED: &str = "not watched";
 
 /// The state of one layer of one node or cluster, and the finding or the reason behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusCell {
     pub(crate) level: HealthLevel,
-    /// The state in a word or two: `ok`, `down`, `not watched`.
+    /// The state in a word or two: `ok`, `down`, `not monitored`.
     pub(crate) label: String,
     /// The evidence, or why the state is unknown; empty for a healthy layer.
     pub text: String,
@@ -30,9 +32,9 @@ impl StatusCell {
         StatusCell { level, label: label.to_owned(), text: text.to_owned() }
     }
 
-    /// Returns the status symbol. A layer that is not watched gets `-` rather than a question mark.
+    /// Returns the status symbol. A layer that is not monitored gets `-` rather than a question mark.
     pub(crate) fn symbol(&self) -> &'static str {
-        if self.label == NOT_WATCHED { "-" } else { self.level.symbol() }
+        if self.label == NOT_MONITORED { "-" } else { self.level.symbol() }
     }
 }
 
@@ -61,13 +63,14 @@ impl ClusterStateJson {
     pub fn cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
         if let Some((level, label)) = self.recorded().and_then(|recorded| recorded.cells.get(layer.name())?.get(scope))
         {
+            let label = if label == LEGACY_NOT_MONITORED { NOT_MONITORED } else { label.as_str() };
             return StatusCell::new(HealthLevel::from_name(level).unwrap_or(HealthLevel::Unknown), label, "");
         }
         if self.cut_off {
-            return StatusCell::new(HealthLevel::Unknown, "unknown", "defib itself is cut off");
+            return StatusCell::new(HealthLevel::Unknown, "unknown", "defib has lost network connectivity");
         }
         if !self.is_evaluated() {
-            return StatusCell::new(HealthLevel::Unknown, "unknown", "not judged yet");
+            return StatusCell::new(HealthLevel::Unknown, "unknown", "not checked yet");
         }
         let cell = self.finding_cell(layer, scope).or_else(|| self.unknown_cell(layer, scope));
         let cell = cell.unwrap_or_else(|| self.responding_cell(layer, scope));
@@ -79,7 +82,7 @@ impl ClusterStateJson {
             Some(apiserver) if apiserver.level >= HealthLevel::Degraded && cell.level < HealthLevel::Degraded => {
                 StatusCell::new(
                     HealthLevel::Risk,
-                    &format!("on {node}, whose API server does not work"),
+                    &format!("on {node}, whose API server is unhealthy"),
                     &apiserver.text,
                 )
             }
@@ -99,7 +102,7 @@ impl ClusterStateJson {
             levels.max_by_key(|(level, finding)| (*level, !finding.flapping, Reverse(depth(finding))))?;
         Some(StatusCell::new(
             level,
-            if finding.flapping { "unstable" } else { short_name(layer, &finding.key.finding) },
+            if finding.flapping { "flapping" } else { short_name(layer, &finding.key.finding) },
             &finding.text,
         ))
     }
@@ -120,7 +123,7 @@ impl ClusterStateJson {
             .min_by_key(|unknown| unconfigured_probe(unknown).is_some())?;
         Some(StatusCell::new(
             HealthLevel::Unknown,
-            if unconfigured_probe(unknown).is_some() { NOT_WATCHED } else { "unknown" },
+            if unconfigured_probe(unknown).is_some() { NOT_MONITORED } else { "unknown" },
             &unknown.message,
         ))
     }
@@ -134,7 +137,7 @@ impl ClusterStateJson {
         match (layer, leaderless, self.metrics.get(scope).and_then(|metrics| metrics.vm)) {
             (StackLayer::Etcd, Some(finding), _) => StatusCell::new(HealthLevel::Outage, "no leader", &finding.text),
             _ if matches!(self.source, StateSource::Journal(_)) => {
-                StatusCell::new(HealthLevel::Unknown, "unknown", "not in the journal")
+                StatusCell::new(HealthLevel::Unknown, "unknown", "not recorded in the journal")
             }
             (StackLayer::Host, _, Some(vm)) => self.healthy_cell(layer, scope, &format!("VM {vm}")),
             _ => self.healthy_cell(layer, scope, "ok"),
@@ -146,7 +149,7 @@ impl ClusterStateJson {
         let is_root =
             self.root.as_ref().is_some_and(|root| root.scope == scope && is_layer_fault(&root.finding, layer));
         if is_root && self.headline.state >= HealthLevel::Degraded {
-            StatusCell::new(HealthLevel::Risk, "was the cause", "it has ended, but its effects last")
+            StatusCell::new(HealthLevel::Risk, "was root cause", "resolved, but its effects persist")
         } else {
             StatusCell::new(HealthLevel::Healthy, label, "")
         }

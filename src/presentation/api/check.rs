@@ -55,7 +55,7 @@ pub fn build_check_report(
     missing: Vec<MissingCredential>,
 ) -> CheckReport {
     let state_context = StateContext {
-        without_journal: Some("one look reads no journal".to_owned()),
+        without_journal: Some("a one-time check does not read the journal".to_owned()),
         ..StateContext::without_daemon(context, status.now)
     };
     let mut state = ClusterStateJson {

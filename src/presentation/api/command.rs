@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub const API_PATH_PREFIX: &str = "/api/v1/";
 
 /// The hint shown if the responding process does not know a configured cluster.
-pub const CONFIG_MISMATCH_HINT: &str = "it runs with another configuration; `defib reload` loads yours";
+pub const CONFIG_MISMATCH_HINT: &str = "run `defib reload` to load the current configuration";
 
 /// The socket of the process that uses this journal.
 pub fn socket_path(journal: &Path) -> PathBuf {
@@ -48,7 +48,7 @@ impl CommandRequest {
     /// A message that explains why the body is not a valid command.
     pub fn parse(body: &[u8]) -> Result<CommandRequest, String> {
         if !body.trim_ascii_start().starts_with(b"{") {
-            return Err("it is no JSON object".to_owned());
+            return Err("the body is not a JSON object".to_owned());
         }
         serde_json::from_slice(body).map_err(|error| error.to_string())
     }

@@ -13,7 +13,7 @@ pub(crate) use affected::IMPACT_UNKNOWN;
 use affected::describe_impact;
 pub use cause::CauseConfidence;
 use cause::describe_cause;
-pub(crate) use cause::{HINT_SEPARATOR, is_early, is_symptom};
+pub(crate) use cause::{CAUSE_NOT_IDENTIFIED, HINT_SEPARATOR, is_early, is_symptom};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
@@ -35,45 +35,45 @@ use super::{TextContext, group_by_key};
 pub struct ClusterHeadline {
     /// The state in one word.
     pub state: HealthLevel,
-    /// What that means for people who use the cluster.
+    /// What the state means for users of the cluster. The first sentence is the headline.
     pub sentence: String,
-    /// Who is affected: what still works and what does not; null: nothing is wrong.
+    /// The impact on workloads and clients, or null if the cluster is healthy.
     #[serde(default)]
     pub affected: Option<String>,
-    /// Since when, Unix milliseconds; null: nothing is open.
+    /// When the state began, in Unix milliseconds, or null if no finding is open.
     pub since_ms: Option<i64>,
-    /// The current outage, or one that ended within the last hour; null: there was none.
+    /// The current outage or one that ended within the last hour, or null if there was none.
     #[serde(default)]
     pub outage: Option<OutagePeriodJson>,
-    /// A fault that is seen in a healthy cluster, and has not lasted long enough to count; null: there is none.
+    /// A fault in a healthy cluster that has not lasted long enough to be confirmed, or null.
     #[serde(default)]
     pub confirming: Option<String>,
-    /// The cause in a sentence with its measured values, on every node that has it; null: nothing is wrong.
+    /// The root cause with the affected nodes and the evidence, or null if the cluster is healthy.
     #[serde(default)]
     pub cause: Option<String>,
-    /// How sure defib is of the cause: `certain`, `likely` or `unsure`; null: there is no cause.
+    /// The confidence in the root cause (`certain`, `likely` or `unsure`), or null if there is no root cause.
     #[serde(default)]
     #[serde(rename = "sure")]
     pub confidence: Option<String>,
-    /// What changed in the hour before, on one line; null: nothing is wrong, or no change is known.
+    /// A summary of the changes in the preceding hour, or null if the cluster is healthy or no change is known.
     #[serde(default)]
     #[serde(rename = "changed")]
     pub recent_changes: Option<String>,
-    /// What defib does about it, or why it does nothing.
+    /// What defib is doing, or why it is not acting.
     #[serde(rename = "doing")]
     pub activity: String,
-    /// What else must be repaired and does not follow from the root, a sentence for each finding.
+    /// Other problems that the root cause does not explain, one sentence per finding.
     #[serde(default)]
     #[serde(rename = "also")]
     pub other_problems: Vec<String>,
-    /// What an operator can do, one line per command, starting with the root cause.
+    /// The next steps for an operator, starting with those for the root cause.
     #[serde(default)]
     #[serde(rename = "next")]
     pub next_steps: Vec<String>,
-    /// Whom to call, as the configuration says.
+    /// The cluster's owner, from the configuration.
     #[serde(default)]
     pub owner: Option<String>,
-    /// Where the cluster's own instructions are, as the configuration says.
+    /// The cluster's runbook, from the configuration.
     #[serde(default)]
     pub runbook: Option<String>,
 }
@@ -84,7 +84,7 @@ pub struct ClusterHeadline {
 pub struct OutagePeriodJson {
     /// Unix milliseconds.
     pub began_ms: i64,
-    /// Unix milliseconds; null: it is ongoing.
+    /// Unix milliseconds, or null if the outage is ongoing.
     pub ended_ms: Option<i64>,
 }
 
@@ -121,7 +121,7 @@ pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) 
     let Some(status) = status else {
         return ClusterHeadline {
             state: HealthLevel::Unknown,
-            sentence: "Not judged yet: the first answers are on their way.".to_owned(),
+            sentence: "Waiting for the first probe results.".to_owned(),
             affected: None,
             since_ms: None,
             outage: None,
@@ -129,7 +129,7 @@ pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) 
             cause: None,
             confidence: None,
             recent_changes: None,
-            activity: "watching.".to_owned(),
+            activity: "is monitoring.".to_owned(),
             other_problems: Vec::new(),
             next_steps: Vec::new(),
             owner: context.cluster.owner.clone(),
@@ -183,7 +183,7 @@ pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
 fn pending_fault(status: &ClusterStatus) -> Option<String> {
     let first = status.pending.iter().min_by_key(|key| diagnosis::find_rule(key.rule).map(|rule| rule.component))?;
     let keys: Vec<&FindingKey> = status.pending.iter().filter(|key| key.rule == first.rule).collect();
-    Some(format!("defib is checking whether this lasts: {}.", finding_title(&keys)))
+    Some(format!("Checking whether {}.", finding_title(&keys)))
 }
 
 /// Returns the root cause of the worst incident, or the first risk if there is no incident.

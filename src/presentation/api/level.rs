@@ -12,21 +12,21 @@ use defib_engine::observation::NodeName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The state of a cluster or a part of it. Of several findings, the greatest level is shown.
+/// The state of a cluster or a part of it. With several findings, the most severe level is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[serde(rename = "Level")]
 pub enum HealthLevel {
-    /// Nothing is wrong, and every probe was answered.
+    /// No problem was found, and every probe got a response.
     #[serde(rename = "well")]
     Healthy,
-    /// An outage cannot be excluded.
+    /// An outage cannot be ruled out.
     Unknown,
-    /// Nothing is lost, but something may be lost soon.
+    /// No component has failed, but a failure may be imminent.
     Risk,
-    /// A node has failed. The other nodes still serve.
+    /// A node has failed, but the cluster is still available.
     Degraded,
-    /// Nobody can read, nobody can write, or nothing makes progress.
+    /// Reads fail, writes fail, or workloads are not being scheduled or reconciled.
     Outage,
 }
 

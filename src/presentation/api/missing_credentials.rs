@@ -17,15 +17,15 @@ pub struct MissingCredential {
 const OPTIONAL_CREDENTIALS: [(ProbeRequirement, MissingCredential); 3] = [
     (
         ProbeRequirement::Kubernetes,
-        MissingCredential { credential: "kubernetes", enables: "whether each API server is ready" },
+        MissingCredential { credential: "kubernetes", enables: "API server readiness checks" },
     ),
     (
         ProbeRequirement::Etcd,
-        MissingCredential { credential: "etcd", enables: "etcd's quorum first hand, its disks, and snapshots" },
+        MissingCredential { credential: "etcd", enables: "direct etcd quorum checks, disk metrics and snapshots" },
     ),
     (
         ProbeRequirement::Talos,
-        MissingCredential { credential: "talos", enables: "why an API server ended, and the right to repair" },
+        MissingCredential { credential: "talos", enables: "API server exit reasons and repairs" },
     ),
 ];
 

@@ -13,25 +13,25 @@ use serde::{Deserialize, Serialize};
 pub struct NodeMetricsJson {
     /// Median duration of etcd's WAL fsyncs, over a window of up to one minute.
     pub fsync_p50_ms: Option<f64>,
-    /// The 99th percentile of the same.
+    /// The 99th percentile of etcd's WAL fsync duration.
     pub fsync_p99_ms: Option<f64>,
     /// Median duration of etcd's backend commits.
     pub commit_p50_ms: Option<f64>,
-    /// The 99th percentile of the same.
+    /// The 99th percentile of etcd's backend commit duration.
     pub commit_p99_ms: Option<f64>,
-    /// Round trips to the other etcd members.
+    /// The 99th percentile of the round-trip time to the other etcd members.
     pub peer_round_trip_p99_ms: Option<f64>,
-    /// Elections in the last 15 minutes, as far as defib watched.
+    /// Leader elections that defib observed in the last 15 minutes.
     pub elections: Option<u64>,
     /// The size of etcd's database file.
     pub db_size_bytes: Option<f64>,
-    /// The limit of that size.
+    /// etcd's space quota.
     pub db_quota_bytes: Option<f64>,
-    /// The share of CPU time that the hypervisor gave to other machines.
+    /// CPU steal, the percentage of CPU time that the hypervisor gave to other VMs.
     pub steal_percent: Option<f64>,
-    /// The share of memory that is still available.
+    /// The percentage of memory that is available.
     pub memory_available_percent: Option<f64>,
-    /// The node's load over one minute.
+    /// The node's one-minute load average.
     pub load1: Option<f64>,
     /// The node's clock minus defib's clock.
     pub clock_offset_ms: Option<i64>,
@@ -39,7 +39,7 @@ pub struct NodeMetricsJson {
     pub apiserver_took_ms: Option<f64>,
     /// When the API server's certificate expires, Unix milliseconds.
     pub certificate_not_after_ms: Option<i64>,
-    /// The ID of its virtual machine on the hypervisor.
+    /// The ID of the node's VM on the hypervisor.
     #[serde(default)]
     pub vm: Option<u64>,
 }

@@ -21,38 +21,38 @@ pub enum UnknownReasonJson {
     /// The probe is not configured.
     #[serde(rename = "not-asked")]
     NotConfigured {
-        /// The probe that would answer this.
+        /// The required probe.
         probe: String,
         /// The cause, if it is not a missing key in the configuration.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         text: Option<String>,
     },
-    /// The probe has no answer yet.
+    /// The probe has no result yet.
     #[serde(rename = "not-seen")]
     NotObserved {
-        /// The probe that would answer this.
+        /// The required probe.
         probe: String,
     },
-    /// Its last answer is too old.
+    /// The probe's last result is stale.
     Stale {
-        /// The probe that would answer this.
+        /// The required probe.
         probe: String,
-        /// The age of its last answer.
+        /// The age of the last result.
         age_ms: u64,
-        /// The greatest age that is accepted.
+        /// The maximum accepted age.
         limit_ms: u64,
     },
-    /// defib itself could not send the probe, and says why.
+    /// The probe could not be sent because of an error on defib's side.
     #[serde(rename = "our-side")]
     LocalError {
-        /// The probe that would answer this.
+        /// The required probe.
         probe: String,
-        /// What went wrong.
+        /// The error message.
         text: String,
     },
     /// The probe failed.
     Failed {
-        /// The probe that would answer this.
+        /// The required probe.
         probe: String,
         /// The failure's name.
         failure: String,
@@ -60,19 +60,19 @@ pub enum UnknownReasonJson {
         #[serde(default)]
         text: String,
     },
-    /// One answer is not enough.
+    /// More than one sample is required.
     #[serde(rename = "one-look")]
     SingleSample {
-        /// The probe that would answer this.
+        /// The required probe.
         probe: String,
     },
-    /// defib has not watched for long enough.
+    /// defib has not monitored the cluster long enough.
     #[serde(rename = "early")]
     TooEarly,
-    /// The answer lacks a value that is needed.
+    /// The probe result is missing a required value.
     #[serde(rename = "lacks")]
     MissingValue {
-        /// The probe that would answer this.
+        /// The required probe.
         probe: String,
         /// The values, by name.
         #[serde(rename = "figures")]
@@ -83,7 +83,7 @@ pub enum UnknownReasonJson {
     ForNode {
         /// The node.
         node: String,
-        /// What is unknown about it.
+        /// The reason for that node.
         reason: Box<UnknownReasonJson>,
     },
     /// Another reason, with its values.
@@ -93,7 +93,7 @@ pub enum UnknownReasonJson {
         #[serde(rename = "figures")]
         values: Value,
     },
-    /// A reason of another version of defib.
+    /// A reason from a different version of defib.
     #[default]
     #[serde(other)]
     Other,
@@ -147,48 +147,48 @@ impl From<&UnknownReason> for UnknownReasonJson {
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[serde(rename = "Until")]
 pub enum UnblockConditionJson {
-    /// Time alone.
+    /// Only time must pass.
     Time {
-        /// How long it takes.
+        /// The remaining time.
         in_ms: u64,
     },
-    /// A finding ends.
+    /// A finding is resolved.
     #[serde(rename = "clears")]
     FindingClears {
         /// Its name.
         finding: String,
     },
-    /// A probe gets an answer.
+    /// A probe succeeds.
     #[serde(rename = "answer")]
     ProbeSucceeds {
         /// Its name.
         probe: String,
     },
-    /// An operator configures what a probe needs.
+    /// An operator configures a probe.
     Configured {
         /// Its name.
         probe: String,
     },
-    /// The current repair ends.
+    /// The current repair finishes.
     RunEnds,
-    /// The journal can be written again.
+    /// The journal is writable again.
     #[serde(rename = "journal")]
     JournalWritable,
-    /// An operator repairs something.
+    /// An operator makes a manual repair.
     #[serde(rename = "person")]
     Operator,
     /// An operator approves the repair.
     Approval,
-    /// An operator has checked the node, and runs `defib ack`.
+    /// An operator checks the node and runs `defib ack`.
     Acknowledgement,
     /// The node itself changes.
     NodeChanges,
-    /// Nothing on this node: only another node can do it.
+    /// The playbook applies only to another node.
     AnotherNode,
-    /// An operator arms the playbook.
+    /// An operator allows the playbook.
     #[serde(rename = "armed")]
     Allowed,
-    /// An event of another version of defib.
+    /// A condition from a different version of defib.
     #[default]
     #[serde(other)]
     Other,

@@ -24,7 +24,7 @@ pub struct CommandResponse {
     pub text: String,
     /// The run that was started.
     pub run: Option<String>,
-    /// The plans, those that would run first at the top; empty if the command did not ask for plans.
+    /// The plans, closest to running first; empty if the command did not request plans.
     pub plans: Vec<OfferedPlanJson>,
 }
 
@@ -33,13 +33,13 @@ pub struct CommandResponse {
 #[serde(rename_all = "kebab-case")]
 #[serde(rename = "Said")]
 pub enum CommandOutcome {
-    /// Done, and durable.
+    /// The command was completed and persisted.
     Done,
     /// A preview of the plans.
     Preview,
     /// A run was started.
     Started,
-    /// A check blocks the run.
+    /// A safety check blocks the run.
     #[serde(rename = "held")]
     Blocked,
     /// The plan is no longer the one that the operator saw.
@@ -50,7 +50,7 @@ pub enum CommandOutcome {
     NothingToDo,
     /// The command cannot be carried out as given.
     Refused,
-    /// No response came in time: the command may have been carried out.
+    /// The request timed out. The command may have taken effect.
     Unknown,
 }
 
@@ -72,7 +72,7 @@ pub struct OfferedPlanJson {
     /// Nothing blocks it.
     #[serde(rename = "would")]
     pub would_run: bool,
-    /// It was never tested on real components.
+    /// The playbook has never been tested on real components.
     #[serde(default)]
     pub unproven: bool,
     /// The checks that passed.
@@ -82,9 +82,9 @@ pub struct OfferedPlanJson {
     pub blockers: Vec<BlockerJson>,
     /// The runs that the limits still allow.
     pub limits: String,
-    /// How defib would check that it helped.
+    /// How defib would verify the repair.
     pub verify: String,
-    /// Stays equal while the plan stays the same.
+    /// A fingerprint that changes when the plan changes.
     pub fingerprint: String,
 }
 
@@ -109,14 +109,14 @@ impl CommandResponse {
             CommandReply::Refused(text) => without_plans(CommandOutcome::Refused, text),
             CommandReply::Started { run } => CommandResponse {
                 run: Some(run.clone()),
-                ..without_plans(CommandOutcome::Started, &format!("run {run} is under way"))
+                ..without_plans(CommandOutcome::Started, &format!("run {run} is in progress"))
             },
             CommandReply::Preview(preview) => with_plans(CommandOutcome::Preview, "", preview),
             CommandReply::Blocked(preview) => {
-                with_plans(CommandOutcome::Blocked, "nothing was begun: a check holds", preview)
+                with_plans(CommandOutcome::Blocked, "not started because a safety check failed", preview)
             }
             CommandReply::PlanChanged(preview) => {
-                with_plans(CommandOutcome::PlanChanged, "nothing was begun: the plan has changed", preview)
+                with_plans(CommandOutcome::PlanChanged, "not started because the plan has changed", preview)
             }
         }
     }

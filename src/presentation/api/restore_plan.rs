@@ -10,37 +10,37 @@ use defib_engine::platform::Platform;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How an operator would restore etcd.
+/// The manual procedure for restoring etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Restoration")]
 pub struct RestorePlanJson {
     /// What to do before restoring anything, in a sentence.
     #[serde(rename = "first")]
     pub first_step: String,
-    /// Every voter's copy of the data, the one with the highest index first.
+    /// Each voting member's copy of the data, highest raft index first.
     pub copies: Vec<EtcdDataCopyJson>,
-    /// The node whose copy should be restored; none: see `refused`.
+    /// The node to restore from, or null if `refused` gives a reason.
     #[serde(rename = "from")]
     pub source_node: Option<String>,
-    /// Why no copy is named.
+    /// Why no copy should be restored.
     #[serde(rename = "refused")]
     pub refusal: Option<String>,
-    /// The commands, in order; empty if no copy is named.
+    /// The commands, in order; empty if no copy should be restored.
     pub commands: Vec<RestoreCommand>,
 }
 
-/// A voter's copy of the data.
+/// A voting member's copy of the data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Copy")]
 pub struct EtcdDataCopyJson {
-    /// The voter's node.
+    /// The member's node.
     pub node: String,
-    /// The last raft index that its member reported; null: it never answered.
+    /// The last raft index that the member reported, or null if it never responded.
     pub index: Option<u64>,
     /// When it reported the index; Unix milliseconds.
     #[serde(rename = "heard_ms")]
     pub reported_ms: Option<i64>,
-    /// How to get the copy: `member` (it answers), `machine` (its file can be copied), `nowhere`.
+    /// Where the copy is available: `member` (etcd responds), `machine` (the file can be copied), or `nowhere`.
     pub source: String,
 }
 
@@ -82,12 +82,14 @@ pub(crate) fn build_restore_plan(
 
 fn describe_first_step(plan: &restoration::EtcdRestorePlan) -> String {
     let nodes = match (plan.missing_voters, plan.unresponsive.len()) {
-        (missing, unresponsive) if missing > unresponsive => "the voters that defib.yaml does not name".to_owned(),
+        (missing, unresponsive) if missing > unresponsive => {
+            "the voting members that are missing from defib.yaml".to_owned()
+        }
         (missing, unresponsive) if missing == unresponsive => plan.unresponsive.join(" and "),
-        (1, _) => format!("{}; one is enough", plan.unresponsive.join(" or ")),
+        (1, _) => format!("{} (one is enough)", plan.unresponsive.join(" or ")),
         (missing, _) => format!("{missing} of {}", plan.unresponsive.join(", ")),
     };
-    format!("Repair {nodes}. Then etcd recovers by itself and loses nothing.")
+    format!("Repair {nodes}. etcd then recovers automatically without data loss.")
 }
 
 fn talos_commands(
@@ -109,7 +111,7 @@ fn talos_commands(
                 format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > ./etcd-{node}.db")
             }
         };
-        let purpose = format!("save the data of {node}, and check that the file exists. This changes nothing");
+        let purpose = format!("Back up the etcd data on {node} (read-only) and verify that the file exists");
         Some(new_command(purpose, command))
     };
     // A database that was copied as a file has no hash to check.
@@ -117,26 +119,26 @@ fn talos_commands(
     let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
     let node_list = all_addresses.join(",");
     commands.push(new_command(
-        "Talos 1.14 and newer: if ETCD is a partition here, write ETCD,EPHEMERAL below".to_owned(),
+        "On Talos 1.14 and later, if this lists an ETCD partition, use ETCD,EPHEMERAL below".to_owned(),
         format!("talosctl -n {node_list} get volumestatus"),
     ));
     for copy in copies {
         let address = address(&copy.node);
-        let purpose = format!("ERASES the data of {}. Do this only if quorum cannot come back", copy.node);
+        let purpose = format!("ERASES the data on {}. Do this only if quorum cannot be regained", copy.node);
         let command = format!(
             "talosctl -n {address} -e {address} reset --graceful=false --reboot --system-labels-to-wipe=EPHEMERAL"
         );
         commands.push(new_command(purpose, command));
     }
     commands.push(new_command(
-        "wait until every etcd is in the state Preparing".to_owned(),
+        "Wait until etcd is in the Preparing state on every node".to_owned(),
         format!("talosctl -n {node_list} service etcd"),
     ));
     let recover = format!(
         "talosctl -n {source_address} -e {source_address} bootstrap --recover-from=./etcd-{}.db{hash_check_flag}",
         best.node
     );
-    commands.push(new_command("restore on this node only. The others join it".to_owned(), recover));
+    commands.push(new_command("Restore on this node only; the other nodes rejoin automatically".to_owned(), recover));
     commands
 }
 
@@ -144,10 +146,10 @@ fn talos_commands(
 fn manual_commands(best: &restoration::EtcdDataCopy) -> Vec<RestoreCommand> {
     let node = &best.node;
     if best.source != EtcdCopySource::Member {
-        let purpose = format!("on {node}, as root: save its data. docs/kubeadm.md has the steps that follow");
+        let purpose = format!("As root on {node}, back up the etcd data. See docs/kubeadm.md for the next steps");
         return vec![RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }];
     }
-    let purpose = format!("save the data of {node}. This changes nothing. docs/kubeadm.md has the steps that follow");
+    let purpose = format!("Back up the etcd data on {node} (read-only). See docs/kubeadm.md for the next steps");
     vec![RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") }]
 }
 
@@ -164,22 +166,23 @@ impl RestorePlanJson {
 
     /// Renders the plan without the commands.
     pub fn render_summary(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
-        let mut lines = vec![format!("defib never restores etcd by itself. {}", self.first_step)];
+        let mut lines = vec![format!("defib never restores etcd automatically. {}", self.first_step)];
         for copy in &self.copies {
             let source = match copy.source.as_str() {
-                "member" => "the member answers",
-                "machine" => "the member does not answer, but its machine does",
-                _ => "neither the member nor its machine answers",
+                "member" => "etcd responds",
+                "machine" => "etcd is not responding, but the node is reachable",
+                _ => "neither etcd nor the node responds",
             };
             let last_report = match (copy.index, copy.reported_ms) {
-                (Some(index), Some(reported_ms)) => format!("index {index} at {}", format_time(reported_ms)),
-                _ => "never answered defib".to_owned(),
+                (Some(index), Some(reported_ms)) => format!("raft index {index} at {}", format_time(reported_ms)),
+                _ => "raft index unknown".to_owned(),
             };
             lines.push(format!("    {}: {last_report}; {source}", copy.node));
         }
         match (&self.source_node, &self.refusal) {
             (Some(source_node), _) => lines.push(format!(
-                "If that is impossible, restore from the data of {source_node}. It is the newest that can be read. Later writes are lost:"
+                "If that is not possible, restore from {source_node}, which has the newest readable data. Later \
+                 writes will be lost:"
             )),
             (None, Some(reason)) => lines.push(format!("Do not restore etcd now: {reason}.")),
             (None, None) => {}
@@ -220,7 +223,8 @@ mod tests {
         let step: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
         let erase = |node: u8| {
             format!(
-                "talosctl -n 192.0.2.{node} -e 192.0.2.{node} reset --graceful=false --reboot --system-labels-to-wipe=EPHEMERAL"
+                "talosctl -n 192.0.2.{node} -e 192.0.2.{node} reset --graceful=false --reboot \
+                 --system-labels-to-wipe=EPHEMERAL"
             )
         };
         let expected = [

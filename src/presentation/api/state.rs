@@ -24,7 +24,7 @@ use super::{
 pub struct ClusterStateJson {
     /// The API version.
     pub version: u32,
-    /// The id of the defib process. It changes when defib restarts. A one-off check has none.
+    /// The ID of the defib process, which changes on restart. A one-time check has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub process: String,
     /// The cluster.
@@ -41,75 +41,74 @@ pub struct ClusterStateJson {
     /// `healthy`, `outage` or `unknown`: an older scale for scripts, in which degraded counts as an outage. defib
     /// itself reads `state`.
     pub verdict: String,
-    /// When the loop last ran, Unix milliseconds.
+    /// When the main loop last ran, in Unix milliseconds.
     pub as_of_ms: i64,
-    /// How long ago that was.
+    /// The time since the main loop last ran.
     pub age_ms: u64,
     /// `observe`, `ask` or `act`.
     pub mode: String,
-    /// The playbooks that may run in mode act.
+    /// The playbooks that are allowed to run in act mode.
     #[serde(rename = "armed")]
     pub allowed_playbooks: Vec<String>,
-    /// Why defib never starts anything here; none: it has a journal.
+    /// Why defib has no journal and therefore runs no playbooks, or null if it has a journal.
     pub without_journal: Option<String>,
-    /// Why defib starts nothing here by itself, whatever the mode: a credential that cannot be read; null: there is
-    /// none.
+    /// The unreadable credential that disables automatic repairs in every mode, or null.
     #[serde(default)]
     #[serde(rename = "only_observed")]
     pub observe_only_reason: Option<String>,
-    /// defib's own network is broken: its probes show nothing about the cluster.
+    /// defib has lost network connectivity, so its probe results say nothing about the cluster.
     #[serde(default)]
     pub cut_off: bool,
-    /// The root of the worst incident.
+    /// The root cause of the worst incident.
     pub root: Option<FindingKeyJson>,
     /// The open incidents, the oldest first.
     pub incidents: Vec<IncidentJson>,
     /// The open findings, lowest layer first.
     pub findings: Vec<OpenFindingJson>,
-    /// The metrics of each node; null is unknown.
+    /// The metrics of each node. A null value is unknown.
     #[serde(default)]
     #[serde(rename = "figures")]
     pub metrics: BTreeMap<String, NodeMetricsJson>,
-    /// The worker nodes; null: there are none, or defib may not see them.
+    /// The worker nodes, or null if there are none or defib is not allowed to list them.
     #[serde(default)]
     pub workers: Option<super::WorkersJson>,
     /// Conditions whose state is unknown.
     pub unknown: Vec<UnknownFindingJson>,
-    /// What each playbook would do, or what blocks it; the nearest first.
+    /// What each playbook would do or what blocks it, closest to running first.
     pub decisions: Vec<PlaybookPlanJson>,
     /// Every window of every playbook's limits; empty without a journal, because then the past runs are unknown.
     #[serde(default)]
     pub limits: Vec<RunLimitJson>,
     /// The current run.
     pub run: Option<ActiveRunJson>,
-    /// The run that waits for an operator's approval, in mode ask.
+    /// The run that is waiting for approval in ask mode.
     #[serde(default)]
     pub proposal: Option<ProposedRunJson>,
-    /// How an operator would restore etcd; null: quorum is not lost, or enough voters answer.
+    /// The manual etcd restore procedure, or null if etcd has quorum or enough voting members respond.
     #[serde(default)]
     #[serde(rename = "restoration")]
     pub restore_plan: Option<RestorePlanJson>,
-    /// What got worse after an action and is not acknowledged yet. Until then defib starts nothing more here.
+    /// A regression after an action. defib takes no further action on this cluster until it is acknowledged.
     #[serde(default)]
     pub harm: Option<HarmJson>,
-    /// Who has acknowledged this outage; null: nobody.
+    /// Who acknowledged this outage, or null if it is unacknowledged.
     #[serde(default)]
     #[serde(rename = "seen")]
     pub acknowledgement: Option<NoticeAck>,
-    /// The pauses in force.
+    /// The active pauses.
     pub pauses: Vec<PauseEntry>,
-    /// The VIP; null: none is configured.
+    /// The VIP, or null if none is configured.
     #[serde(default)]
     pub vip: Option<String>,
-    /// The node that answers at the VIP; none: no node answers, or it is unknown.
+    /// The node that holds the VIP, or null if no node responds there or the node is unknown.
     #[serde(default)]
     pub vip_holder: Option<String>,
     /// The route to a working API server.
     pub route: ApiRouteJson,
-    /// The journal can be written.
+    /// The journal is writable.
     #[serde(rename = "journal_answers")]
     pub journal_writable: bool,
-    /// Where all this comes from.
+    /// The source of this state.
     #[serde(skip)]
     pub source: StateSource,
 }
@@ -153,7 +152,7 @@ impl ClusterStateJson {
     }
 }
 
-/// What got worse after an action.
+/// A regression after an action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Harm")]
 pub struct HarmJson {
@@ -165,7 +164,7 @@ pub struct HarmJson {
     pub node: String,
     /// What was lost, with the measured values.
     pub text: String,
-    /// The command with which an operator who has checked the cluster allows defib to act again.
+    /// The command that lets defib act again after an operator has checked the cluster.
     #[serde(rename = "acknowledged_by")]
     pub ack_command: String,
 }
@@ -180,14 +179,14 @@ pub struct RunLimitJson {
     pub scope: String,
     /// Runs within the window.
     pub used: u32,
-    /// The greatest number of runs.
+    /// The maximum number of runs.
     #[serde(rename = "of")]
     pub max_runs: u32,
     /// The length of the window in seconds.
     pub window_s: u64,
-    /// When a full window has room again, in milliseconds; none: it has room now, or it never allows a run.
+    /// Milliseconds until the next run is allowed, or null if a run is allowed now or is never allowed.
     pub room_in_ms: Option<u64>,
-    /// An operator must check the node first, whatever the window says.
+    /// An operator must check the node before the next run, regardless of the window.
     pub exhausted: bool,
 }
 
@@ -195,11 +194,11 @@ pub struct RunLimitJson {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Chain")]
 pub struct IncidentJson {
-    /// Its id.
+    /// Its ID.
     pub incident: String,
     /// The finding that no other finding explains.
     pub root: FindingKeyJson,
-    /// How often it has returned, such as `again, the 12th time in 7m`; absent the first time.
+    /// How often the incident has recurred, as text; absent the first time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "again")]
     pub recurrence: Option<String>,
@@ -246,15 +245,15 @@ impl OpenFindingJson {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Run")]
 pub struct ActiveRunJson {
-    /// Its id.
+    /// Its ID.
     pub run: String,
     /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
-    /// What it does, in words that follow its name.
+    /// The run's phase, as a phrase that follows its name.
     pub phase: String,
-    /// It changes something on the node itself, so nobody else should do so now.
+    /// The run modifies the node, so operators should leave the node alone.
     #[serde(default)]
     pub repairs: bool,
 }
@@ -263,7 +262,7 @@ pub struct ActiveRunJson {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Proposed")]
 pub struct ProposedRunJson {
-    /// The run's id.
+    /// The run's ID.
     pub run: String,
     /// The playbook.
     pub playbook: String,
@@ -281,9 +280,9 @@ pub struct ProposedRunJson {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Route")]
 pub struct ApiRouteJson {
-    /// Directly to a node, without the VIP.
+    /// The route goes directly to a node, bypassing the VIP.
     pub direct: bool,
-    /// Since when it is direct; Unix milliseconds. None: it is not direct, or the journal has no time for it.
+    /// When the route became direct, in Unix milliseconds, or null if it is not direct or the time is unknown.
     #[serde(default)]
     pub direct_since_ms: Option<i64>,
     /// The nodes whose API servers are ready, best first.
@@ -352,7 +351,7 @@ pub struct StateContext {
     pub without_journal: Option<String>,
     /// When the cluster was evaluated, in Unix milliseconds.
     pub as_of_ms: i64,
-    /// How long ago that was.
+    /// The time since the main loop last ran.
     pub age_ms: u64,
     /// The engine's time now.
     pub now: MonotonicTime,
@@ -380,7 +379,7 @@ pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterS
     let stale = state_context.age_ms > STALE_AFTER_MS;
     if stale && evaluated && headline.state != HealthLevel::Outage {
         headline.state = HealthLevel::Unknown;
-        headline.sentence = "defib's loop stands still: what follows is old.".to_owned();
+        headline.sentence = "defib's main loop is stalled, so this data is stale.".to_owned();
         headline.affected = Some(super::IMPACT_UNKNOWN.to_owned());
     }
     let findings = findings_to_json(context, status);

@@ -11,14 +11,14 @@ const MAX_LISTED_NAMES: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Workers")]
 pub struct WorkersJson {
-    /// How many there are.
+    /// The number of workers.
     #[serde(rename = "all")]
     pub total: u64,
-    /// How many of them report.
+    /// The number of workers that are reporting.
     pub reporting: u64,
-    /// The names of those that do not, at most 32.
+    /// The names of the workers that are not reporting, at most 32.
     pub lost: Vec<String>,
-    /// The names of those that report again, and were lost within the last ten minutes.
+    /// The names of the workers that were lost within the last ten minutes and have recovered.
     #[serde(rename = "back")]
     pub recovered: Vec<String>,
 }
@@ -47,11 +47,11 @@ impl WorkersJson {
             _ => format!(". {label}: {}", names.join(", ")),
         };
         format!(
-            "{} of {} report{}{}",
+            "{} of {} reporting{}{}",
             self.reporting,
             self.total,
             names("Lost", &self.lost),
-            names("Back again", &self.recovered)
+            names("Recovered", &self.recovered)
         )
     }
 }

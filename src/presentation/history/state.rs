@@ -24,7 +24,8 @@ use crate::api::{self, ClusterStateJson, FindingKeyJson, HealthLevel, StateConte
 /// While this finding is open, the failures may be on defib's side only.
 pub(super) const OBSERVER_ISOLATED: &str = "observer-isolated";
 /// This must not say that all is healthy: a condition that defib could not check opens no finding.
-const NO_FINDINGS_TEXT: &str = "No finding is open. What defib could not see is not in the journal: run `defib check`.";
+const NO_FINDINGS_TEXT: &str =
+    "The journal has no open findings. It does not record checks that could not run, so run `defib check` to confirm.";
 
 /// A finding that is open, and the row that raised it.
 #[derive(Clone, Debug, Default)]

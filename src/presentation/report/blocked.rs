@@ -18,9 +18,9 @@ pub fn lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> 
     let render = |(text, plans): (&str, Vec<(&str, &str)>)| {
         let plans: Vec<String> = group_by_key(plans.into_iter())
             .iter()
-            .map(|(playbook, nodes)| format!("{playbook} {}", nodes.join(" ")))
+            .map(|(playbook, nodes)| format!("{playbook} on {}", nodes.join(", ")))
             .collect();
-        format!("{}: {text}", plans.join(", "))
+        format!("{}: {text}", plans.join("; "))
     };
     group_by_key(by_blocker.into_iter()).into_iter().map(render).collect()
 }
@@ -60,7 +60,7 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
 pub fn lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
     let mut lines = Vec::new();
     for blocked in group_by_playbook(entries) {
-        lines.push(format!("  {} {}", blocked.playbook, blocked.nodes.join(" ")));
+        lines.push(format!("  {} on {}", blocked.playbook, blocked.nodes.join(", ")));
         lines.extend(blocked.reasons.iter().map(|reason| format!("    ✗ {reason}")));
     }
     lines

@@ -37,11 +37,14 @@ pub fn from_body(body: &RecordBody) -> Option<RecordLine> {
             ("reload", format!("{by} loaded {file}: {}", changes.join("; ")))
         }
         RecordBody::Reload(ReloadBody { requested_by: by, file, changes, .. }) => {
-            ("reload", format!("{by} could not load {file}, so nothing has changed: {}", changes.join("; ")))
+            ("reload", format!("{by} failed to load {file} (configuration unchanged): {}", changes.join("; ")))
         }
-        RecordBody::ShuttingDown(record) => ("ending", record.text.clone()),
+        RecordBody::ShuttingDown(record) => ("stopping", record.text.clone()),
         RecordBody::Stop(record) => ("stop", record.text.clone()),
         RecordBody::LossAcknowledged(record) => ("journal", record.text.clone()),
+        RecordBody::Finding(record) if record.change == ConditionChange::Cleared => {
+            ("finding", format!("{} resolved: {}", finding_label(&record.finding, &record.scope), record.text))
+        }
         RecordBody::Finding(record) => {
             ("finding", format!("{} {}: {}", finding_label(&record.finding, &record.scope), record.change, record.text))
         }
@@ -54,21 +57,21 @@ pub fn from_body(body: &RecordBody) -> Option<RecordLine> {
             text,
             unblock_condition,
             ..
-        }) => ("hold", format!("{playbook} {node}: {check}: {text}; {unblock_condition}")),
+        }) => ("blocked", format!("{playbook} on {node} [{check}]: {text}; {unblock_condition}")),
         RecordBody::Blocker(record) => {
-            ("hold", format!("{} {}: {} lifted", record.playbook, record.node, record.check))
+            ("unblocked", format!("{} on {} is no longer blocked by {}", record.playbook, record.node, record.check))
         }
         RecordBody::Announced(record) => {
             ("announced", format!("{} {} on {}: {}", record.run, record.playbook, record.node, record.text))
         }
         RecordBody::Decision(record) => ("decision", describe_decision(record)),
         RecordBody::Outcome(record) => {
-            ("acted", format!("{} {}: {}: {}", record.run, record.action, record.outcome, record.text))
+            ("acted", format!("{} {} ({}); {}", record.run, record.action, record.outcome, record.text))
         }
         RecordBody::Run(record) => ("run", format!("{} {}: {}", record.run, record.state, record.text)),
         RecordBody::Harm(HarmBody { run, playbook, node, text, ack_command, .. }) => {
-            let next = format!("defib does nothing more here until a person has looked, then: {ack_command}");
-            ("harm", format!("after {run} ({playbook} on {node}): {text}; {next}"))
+            let next = format!("defib has stopped acting on this cluster. Check the cluster, then run: {ack_command}");
+            ("harm", format!("after {run} ({playbook} on {node}), {text}. {next}"))
         }
         RecordBody::Command(record) => ("command", describe_command(record)),
         RecordBody::Changed(record) => ("changed", record.text.clone()),
@@ -91,34 +94,31 @@ fn describe_start(start: &StartBody) -> String {
         clusters if clusters.is_empty() => String::new(),
         clusters => format!(" {clusters}"),
     };
-    let simulated = if start.model { " a MODEL:" } else { "" };
-    let mut text = format!("defib {} watches{simulated}{watched} in mode {}", start.version, start.mode);
+    let simulated = if start.model { " SIMULATION" } else { "" };
+    let mut text = format!("defib {} is monitoring{simulated}{watched} in {} mode", start.version, start.mode);
     if let Some(allowed) = &start.allowed_playbooks {
         let label = |playbook: &String| {
             if start.unproven.contains(playbook) { format!("{playbook} (UNPROVEN)") } else { playbook.clone() }
         };
         let allowed = allowed.iter().map(label).collect::<Vec<_>>().join(", ");
-        text.push_str(&format!("; allowed: {}", if allowed.is_empty() { "nothing" } else { &allowed }));
+        text.push_str(&format!("; allowed playbooks: {}", if allowed.is_empty() { "none" } else { &allowed }));
     }
-    for (value, label) in [(&start.journal, "journal in"), (&start.listen, "listens on")] {
+    for (value, label) in [(&start.journal, "journal in"), (&start.listen, "listening on")] {
         if let Some(value) = value {
             text.push_str(&format!("; {label} {value}"));
         }
     }
     let unfinished = [
-        (&start.interrupted, "steps that were under way when the last process ended (they count as used)"),
-        (
-            &start.unfinished_runs,
-            "runs that had not ended when the last process did (whether they helped is not known)",
-        ),
+        (&start.interrupted, "Steps interrupted by the last exit (counted against the limits)"),
+        (&start.unfinished_runs, "Runs unfinished at the last exit (result unknown)"),
     ];
     for (ids, label) in unfinished {
         if !ids.is_empty() {
-            text.push_str(&format!("; {label}: {}", ids.join(", ")));
+            text.push_str(&format!(". {label}: {}", ids.join(", ")));
         }
     }
     if let Some(rows) = &start.damaged {
-        text.push_str(&format!("; rows of the journal that are damaged: {rows}"));
+        text.push_str(&format!(". Corrupt journal rows: {rows}"));
     }
     text
 }
@@ -127,9 +127,9 @@ fn describe_start(start: &StartBody) -> String {
 fn describe_decision(decision: &DecisionBody) -> String {
     let DecisionBody { run, incident, playbook, node, operator: by, unproven, passed_checks: passed } = decision;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
-    let by = by.as_ref().map_or(String::new(), |by| format!(", asked for by {by}"));
+    let by = by.as_ref().map_or(String::new(), |by| format!(", requested by {by}"));
     let unproven = if *unproven { "; UNPROVEN playbook" } else { "" };
-    format!("{run} {playbook} on {node}{incident}: all {} checks passed{by}{unproven}", passed.len())
+    format!("{run} {playbook} on {node}{incident}: all {} safety checks passed{by}{unproven}", passed.len())
 }
 
 /// Who gave which command.
@@ -140,18 +140,18 @@ fn describe_command(command: &CommandBody) -> String {
     match &command.command {
         CommandKind::Pause => {
             let until = command.until_ms.map_or_else(String::new, wall_clock::format_date_time);
-            format!("{by} paused until {until}: {}", or_empty(&command.reason))
+            format!("{by} paused defib until {until}: {}", or_empty(&command.reason))
         }
-        CommandKind::Resume => format!("{by} resumed"),
+        CommandKind::Resume => format!("{by} resumed defib"),
         CommandKind::Ack => format!("{by} acknowledged {target}"),
         CommandKind::Recover => {
             let overrides = match (command.skip_wait.unwrap_or(false), command.ignore_limits.unwrap_or(false)) {
-                (true, true) => ", without waiting and past the limits",
-                (true, false) => ", without waiting",
-                (false, true) => ", past the limits",
+                (true, true) => ", skipping the wait and ignoring the limits",
+                (true, false) => ", skipping the wait",
+                (false, true) => ", ignoring the limits",
                 (false, false) => "",
             };
-            format!("{by} asked for {} {target}{overrides}", or_empty(&command.run))
+            format!("{by} requested {} {target}{overrides}", or_empty(&command.run))
         }
         CommandKind::Other(name) => format!("{by}: {name}"),
     }
@@ -159,8 +159,8 @@ fn describe_command(command: &CommandBody) -> String {
 
 /// The state of a cluster on one line, for the daemon's log.
 pub fn state_line(headline: &ClusterHeadline) -> String {
-    let mut text = format!("{}: {}", headline.state.title().to_uppercase(), headline.sentence);
-    text.extend(headline.affected.iter().map(|affected| format!(" Affected: {affected}")));
+    let mut text = format!("{}. {}", headline.state.title().to_uppercase(), headline.sentence);
+    text.extend(headline.affected.iter().map(|affected| format!(" Impact: {affected}")));
     text.extend(headline.contacts().map(|(label, value)| format!(" {label}: {value}")));
     text
 }
@@ -186,8 +186,8 @@ mod tests {
             "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
             "journal": "journal", "listen": "127.0.0.1:9870",
         });
-        let expected = "defib 0.1.0 watches prod (3 nodes, no vip) in mode act; allowed: restart-kubelet; journal in journal; \
-                    listens on 127.0.0.1:9870";
+        let expected = "defib 0.1.0 watches prod (3 nodes, no vip) in mode act; allowed: restart-kubelet; journal in \
+            journal; listens on 127.0.0.1:9870";
         let start = |body: &Value| render("start", body);
         assert_eq!(start(&body), expected);
         assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 watches in mode observe");

@@ -85,9 +85,10 @@ impl TerminalPage {
         self.parts.push(PagePart::ShrinkLast(forms));
     }
 
-    /// Adds a text that is replaced by its `short` form if nothing else can go.
-    pub(crate) fn push_with_short_form(&mut self, text: &str, short: &str, indent: usize) {
-        self.parts.push(PagePart::ShrinkLast([short, text].map(|form| wrap(form, indent, COLUMNS)).into()));
+    /// Adds paragraphs in several forms, the longest first. A shorter form is used if nothing else can go.
+    pub(crate) fn push_forms(&mut self, forms: Vec<Vec<String>>, indent: usize) {
+        let wrap_form = |form: &Vec<String>| form.iter().flat_map(|text| wrap(text, indent, COLUMNS)).collect();
+        self.parts.push(PagePart::ShrinkLast(forms.iter().rev().map(wrap_form).collect()));
     }
 
     /// Adds a table with several forms, the longest first. After the shortest it is left out.
@@ -180,7 +181,7 @@ impl TerminalPage {
                 Some(format!("1 {}{rest}", first.trim_end_matches('s')))
             }
             PagePart::List(PageList { omitted, noun, .. }) if *omitted > 0 => Some(format!("{omitted} {noun}")),
-            PagePart::Shrinkable(forms) if forms.is_empty() => Some("the table".to_owned()),
+            PagePart::Shrinkable(forms) if forms.is_empty() => Some("the node table".to_owned()),
             _ => None,
         });
         omitted.collect::<Vec<_>>().join(", ")

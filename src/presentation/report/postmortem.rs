@@ -43,7 +43,7 @@ pub const LOOKBACK_MS: i64 = 60 * 60 * 1_000;
 const MAX_CITED_ROWS: usize = 4;
 /// Maximum number of outages that are listed individually.
 const MAX_LISTED_OUTAGES: usize = 10;
-const AVAILABILITY_UNKNOWN: &str = "The journal does not say whether people could use the cluster";
+const AVAILABILITY_UNKNOWN: &str = "The journal does not show whether the cluster was available";
 
 #[derive(Clone, Copy, Debug)]
 pub struct PostmortemInput<'a> {
@@ -142,13 +142,13 @@ fn summary(brief: &IncidentBrief, action_items: &[ReportStatement]) -> Vec<Repor
     let with_label =
         |label: &str, item: ReportStatement| ReportStatement { text: format!("{label}: {}", item.text), ..item };
     let mut statements = vec![what_happened];
-    statements.extend(affected.map(|item| with_label("Affected", item)));
-    statements.extend(cause.map(|item| with_label("Cause", item)));
+    statements.extend(affected.map(|item| with_label("Impact", item)));
+    statements.extend(cause.map(|item| with_label("Root cause", item)));
     statements.extend(suspect_change);
     statements.extend(resolution);
     if let Some(first) = action_items.first() {
-        let points = pluralize(action_items.iter().filter(|item| item.depth == 0).count() as u64, "point");
-        statements.push(statement(format!("Left to do: {points}, at the end of this report"), first.rows.clone()));
+        let points = pluralize(action_items.iter().filter(|item| item.depth == 0).count() as u64, "action item");
+        statements.push(statement(format!("Follow-up: {points} at the end of this report"), first.rows.clone()));
     }
     statements
 }
@@ -269,9 +269,10 @@ impl<'a> PostmortemBuilder<'a> {
                 )
             }
             _ => match longest_period(periods, HealthLevel::Degraded) {
-                Some(period) => {
-                    statement(format!("No outage, but degraded: {}", quoted(&period.sentence)), period.rows.clone())
-                }
+                Some(period) => statement(
+                    format!("No outage, but the cluster was degraded: {}", quoted(&period.sentence)),
+                    period.rows.clone(),
+                ),
                 None if was_observed(periods) => statement("No outage".to_owned(), self.first_last_seq),
                 None => statement(AVAILABILITY_UNKNOWN.to_owned(), self.first_last_seq),
             },
@@ -291,7 +292,7 @@ impl<'a> PostmortemBuilder<'a> {
     fn closing_statement(&self, periods: &[StatePeriod]) -> ReportStatement {
         if let Some(ended_ms) = self.ended_ms {
             return statement(
-                format!("All of it was over by {} UTC", self.format_time(ended_ms)),
+                format!("The incident was resolved by {} UTC", self.format_time(ended_ms)),
                 [self.first_last_seq[1]],
             );
         }
@@ -300,12 +301,12 @@ impl<'a> PostmortemBuilder<'a> {
         let when = if self.input.daemon_running {
             String::new()
         } else {
-            format!(" when the journal ends, at {} UTC", self.format_time(self.input.until_ms))
+            format!(" at the end of the journal ({} UTC)", self.format_time(self.input.until_ms))
         };
         let verdict = if last.is_some_and(|period| period.level != Some(HealthLevel::Outage)) {
-            "Not well yet"
+            "Not fully recovered"
         } else {
-            "Not over"
+            "Not resolved"
         };
         statement(
             format!("{verdict}{when}. {sentence}").trim_end().to_owned(),
@@ -321,8 +322,8 @@ impl<'a> PostmortemBuilder<'a> {
         let until = self.format_time(outage.until_ms);
         match (outage.count, ongoing) {
             (1, false) => format!("Outage of {duration}, from {from} to {until} UTC"),
-            (1, true) => format!("Outage since {from} UTC, for {duration} so far"),
-            (count, _) => format!("{count} outages from {from} to {until} UTC, {duration} in all"),
+            (1, true) => format!("Outage ongoing since {from} UTC ({duration} so far)"),
+            (count, _) => format!("{count} outages from {from} to {until} UTC, {duration} in total"),
         }
     }
 
@@ -334,18 +335,19 @@ impl<'a> PostmortemBuilder<'a> {
         let mut lines: Vec<ReportStatement> = lines.collect();
         if outages.len() > MAX_LISTED_OUTAGES {
             let merged = OutageSpan::merge(&outages[MAX_LISTED_OUTAGES..]);
-            lines.push(statement(format!("Then {}", self.describe_outage(&merged)), merged.rows));
+            lines.push(statement(format!("Not listed individually: {}", self.describe_outage(&merged)), merged.rows));
         }
         let flaps = self.findings.iter().filter(|(key, raised)| raised.intermittent && fails_requests(key));
         let flaps: Vec<i64> = flaps.map(|(_, raised)| raised.seq).collect();
         if outages.is_empty() && !flaps.is_empty() {
             lines.push(statement(
-                "No outage lasted, but requests failed again and again, for seconds".to_owned(),
+                "No sustained outage, but requests repeatedly failed for a few seconds".to_owned(),
                 flaps,
             ));
         } else if outages.is_empty() {
-            let gaps = if periods.iter().any(|period| period.level.is_none()) { ", as far as defib saw" } else { "" };
-            let available = format!("People could use the cluster all the time{gaps}");
+            let gaps =
+                if periods.iter().any(|period| period.level.is_none()) { " while defib was monitoring it" } else { "" };
+            let available = format!("The cluster remained available{gaps}");
             lines.push(statement(
                 if was_observed(periods) { available } else { AVAILABILITY_UNKNOWN.to_owned() },
                 self.first_last_seq,
@@ -354,7 +356,11 @@ impl<'a> PostmortemBuilder<'a> {
         let degraded = periods.iter().filter(|period| period.level == Some(HealthLevel::Degraded));
         let degraded_ms: i64 = degraded.map(|period| period.until_ms - period.from_ms).sum();
         if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
-            let text = format!("Degraded for {}, mostly: {}", format_duration(degraded_ms), quoted(&period.sentence));
+            let text = format!(
+                "Degraded for {}. Longest-lasting state: {}",
+                format_duration(degraded_ms),
+                quoted(&period.sentence)
+            );
             lines.push(statement(text, period.rows.clone()));
         }
         lines
@@ -383,7 +389,7 @@ impl<'a> PostmortemBuilder<'a> {
     /// The root with its evidence.
     fn cause(&self) -> ReportStatement {
         let Some(root) = &self.root else {
-            return statement("The journal no longer says what the cause was".to_owned(), self.first_last_seq);
+            return statement("The root cause is no longer in the journal".to_owned(), self.first_last_seq);
         };
         let cause = self.merged_state().headline.cause.unwrap_or_else(|| self.root_title(root));
         statement(cause, self.raising_rows(&root.finding))
@@ -413,12 +419,12 @@ impl<'a> PostmortemBuilder<'a> {
         for period in periods.iter().filter(|period| period.level.is_none()) {
             let from = self.format_time(period.from_ms);
             let until = self.format_time(period.until_ms);
-            let text = format!("defib saw nothing from {from} to {until} UTC, so nothing is known of that time");
+            let text = format!("defib has no data from {from} to {until} UTC");
             lines.push(statement(text, period.rows.clone()));
         }
         if !self.input.damaged.is_empty() {
             let text =
-                "These rows of the journal are damaged, and left out here: `defib history` shows those around them";
+                "These journal rows are corrupt and were skipped. Run `defib history` to see the surrounding rows";
             lines.push(statement(text.to_owned(), self.input.damaged.iter().copied()));
         }
         lines

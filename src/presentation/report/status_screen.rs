@@ -7,6 +7,7 @@
 
 mod cause_tree;
 mod layer_table;
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,8 +20,8 @@ use defib_system::wall_clock;
 use super::blocked;
 use super::page::{PageList, TerminalPage};
 use crate::api::{
-    CheckReport, ClusterStateJson, FindingKeyJson, HINT_SEPARATOR, HealthLevel, OpenFindingJson, PlaybookPlanJson,
-    RestorePlanJson, SIMULATION_NOTICE, StateSource, UnknownFindingJson, UnknownReasonJson, group_by_key,
+    CheckReport, ClusterStateJson, FindingKeyJson, HealthLevel, OpenFindingJson, PlaybookPlanJson, RestorePlanJson,
+    SIMULATION_NOTICE, StateSource, UnknownFindingJson, UnknownReasonJson, group_by_key,
 };
 use crate::report::line;
 
@@ -52,18 +53,17 @@ impl ClusterStateJson {
             page.push_line(SIMULATION_NOTICE);
         }
         page.push_line(&self.status_line());
+        if let Some(note) = self.status_note() {
+            page.push_indented(&with_label("note", note, invocation), TEXT_COLUMN);
+        }
         if let Some(affected) = &self.headline.affected {
             page.push_indented(&with_label("affects", affected, invocation), TEXT_COLUMN);
         }
-        if let Some(full_cause) = self.cause_summary()
-            && let Some(cause) = self.format_cause(&[])
-        {
-            page.push_with_short_form(
-                &with_label("why", &full_cause, invocation),
-                &with_label("why", &cause, invocation),
-                TEXT_COLUMN,
-            );
-        }
+        let labeled = |form: &Vec<String>| {
+            let labels = std::iter::once("why").chain(std::iter::repeat(""));
+            labels.zip(form).map(|(label, text)| with_label(label, text, invocation)).collect()
+        };
+        page.push_forms(self.cause_forms().iter().map(labeled).collect(), TEXT_COLUMN);
         for problem in &self.headline.other_problems {
             page.push_indented(&with_label("also", problem, invocation), TEXT_COLUMN);
         }
@@ -111,19 +111,6 @@ impl ClusterStateJson {
         }
     }
 
-    /// `✗ OUTAGE prod for 12s: Nothing can be written: etcd has no quorum.`
-    pub(crate) fn status_line(&self) -> String {
-        let (state, title, sentence) = self.headline.summary();
-        let when = match &self.headline.since_ms {
-            Some(since) if self.source != StateSource::OneOffCheck => format!(" for {}", self.elapsed_since(*since)),
-            None if self.source != StateSource::OneOffCheck => {
-                format!(" at {}", wall_clock::format_time(self.as_of_ms))
-            }
-            _ => String::new(),
-        };
-        format!("{} {} {}{when}: {sentence}", state.symbol(), title.to_uppercase(), self.cluster)
-    }
-
     fn elapsed_since(&self, since_ms: i64) -> HumanDuration {
         HumanDuration(Duration::from_millis(u64::try_from(self.as_of_ms.saturating_sub(since_ms)).unwrap_or(0)))
     }
@@ -139,20 +126,6 @@ impl ClusterStateJson {
         if visible {
             page.push_indented(&with_label("defib", &self.headline.activity, invocation), TEXT_COLUMN);
         }
-    }
-
-    /// Returns the confidence, the cause with its measurements, and its effects up to the visible outage.
-    pub(crate) fn cause_summary(&self) -> Option<String> {
-        self.format_cause(&self.effects())
-    }
-
-    fn format_cause(&self, effects: &[FindingKeyJson]) -> Option<String> {
-        let cause = self.headline.cause.as_deref()?;
-        let (cause, hint) = cause.split_at(cause.rfind(HINT_SEPARATOR).unwrap_or(cause.len()));
-        let confidence =
-            self.headline.confidence.as_ref().map_or_else(String::new, |confidence| format!("({confidence}) "));
-        let effects = effects.iter().map(|key| format!(" → {}", finding_title(&key.finding, &[node_name(key)])));
-        Some(format!("{confidence}{cause}{}{hint}", effects.collect::<String>()))
     }
 
     /// The findings from the root to the outage. The first line already names the outages.
@@ -210,11 +183,11 @@ impl ClusterStateJson {
             let Some(first) = group.first() else { continue };
             let nodes: Vec<&str> = group.iter().map(|finding| node_name(&finding.key)).collect();
             let causes = self.nearest_causes(&group);
-            let because = if causes.is_empty() { String::new() } else { format!("; because of {}", causes.join(", ")) };
+            let because = if causes.is_empty() { String::new() } else { format!("; caused by {}", causes.join(", ")) };
             let since = match group.iter().map(|finding| finding.since_ms).min() {
-                _ if intermittent => ", comes and goes".to_owned(),
+                _ if intermittent => ", intermittent".to_owned(),
                 Some(since) if self.source != StateSource::OneOffCheck => {
-                    format!(", for {}", self.elapsed_since(since))
+                    format!(" for {}", self.elapsed_since(since))
                 }
                 _ => String::new(),
             };
@@ -268,7 +241,7 @@ impl ClusterStateJson {
     }
 
     fn unchecked_list(&self) -> PageList {
-        let mut list = PageList::new("", "findings that cannot be checked");
+        let mut list = PageList::new("", "findings that could not be checked");
         self.unchecked_outages().iter().for_each(|text| list.push(&format!("  ? {text}")));
         list
     }
@@ -279,16 +252,17 @@ impl ClusterStateJson {
             return recorded.unchecked.clone();
         }
         if self.cut_off {
-            return vec!["nothing can be checked while defib is cut off".to_owned()];
+            return vec!["no checks can run while defib has no network connectivity".to_owned()];
         }
         let unknowns = self.unknown.iter().filter(|unknown| unknown.is_degraded_or_worse());
         let text = |(reason, group): (&str, Vec<&UnknownFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
-            let scopes = Vec::from_iter(scopes).join(" ");
+            let scopes = scopes.into_iter().map(|scope| if scope == "cluster" { "the cluster" } else { scope });
+            let scopes = Vec::from_iter(scopes).join(", ");
             match (findings.len(), findings.first()) {
-                (1, Some(finding)) => format!("{scopes}: {finding} cannot be checked: {}", group[0].message),
-                (count, _) => format!("{scopes}: {count} findings cannot be checked: {reason}"),
+                (1, Some(finding)) => format!("cannot check {finding} on {scopes}: {}", group[0].message),
+                (count, _) => format!("cannot check {count} conditions on {scopes}: {reason}"),
             }
         };
         group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown))).into_iter().map(text).collect()
@@ -315,8 +289,8 @@ impl ClusterStateJson {
             ((plan.playbook.as_str(), blockers.join("; ")), plan.node.as_str())
         });
         for ((playbook, blockers), nodes) in group_by_key(ready) {
-            let blockers = if blockers.is_empty() { blockers } else { format!("; only {blockers}") };
-            lines.push(format!("ready    {playbook} {}{blockers}", nodes.join(" ")));
+            let blockers = if blockers.is_empty() { blockers } else { format!(", but {blockers}") };
+            lines.push(format!("ready    {playbook} on {}{blockers}", nodes.join(", ")));
         }
         let blocked_plans = expected().filter(|plan| !plan.would_run);
         let blocked_plans =
@@ -333,7 +307,7 @@ pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool
     let unhealthy = !matches!(report.state.headline.state, HealthLevel::Healthy | HealthLevel::Risk);
     state.push_header(invocation, &mut page);
     if let Some(reason) = &state.observe_only_reason {
-        page.push_line(&format!("  only observed: {reason}"));
+        page.push_line(&format!("  defib is only observing ({reason})"));
     }
     page.list(state.causes_and_effects(invocation));
     state.push_layer_table(&mut page);
@@ -344,18 +318,18 @@ pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool
     if state.route.direct
         && let Some(target) = state.route.describe_access()
     {
-        page.push_indented(&format!("ROUTE      use {target} directly: the VIP fails"), 11);
+        page.push_indented(&format!("ROUTE      the VIP is failing; connect directly to {target}"), 11);
     }
     page.list(state.playbook_list());
     state.risks_and_advice(invocation).into_iter().for_each(|list| page.list(list));
-    page.push_omission_note("; --output json shows all");
+    page.push_omission_note("; use --output json to see all");
     page.push_line("");
     if !unhealthy {
         push_unchecked_risks(report, &mut page);
     }
     for missing in &report.missing {
         page.push_indented(
-            &format!("? no `{}:` in defib.yaml. It would add {}.", missing.credential, missing.enables),
+            &format!("? Add `{}` to defib.yaml to enable {}.", missing.credential, missing.enables),
             TEXT_COLUMN,
         );
     }
@@ -377,7 +351,10 @@ pub fn render_status(state: &ClusterStateJson, notices: &[String], invocation: &
     state.push_header(invocation, &mut page);
     notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
     if let Some(plan) = &state.restore_plan {
-        let hint = plan.source_node.as_ref().map(|_| " If that is impossible, `defib explain` shows how to restore.");
+        let hint = plan
+            .source_node
+            .as_ref()
+            .map(|_| " If that is not possible, run `defib explain` for the restore procedure.");
         page.push_indented(
             &with_label("etcd", &format!("{}{}", plan.first_step, hint.unwrap_or_default()), invocation),
             TEXT_COLUMN,
@@ -443,7 +420,7 @@ fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
 impl ClusterStateJson {
     fn causes_and_effects(&self, invocation: &str) -> PageList {
         let is_relevant = |finding: &OpenFindingJson| finding.is_degraded_or_worse() || self.explains_loss(finding);
-        self.findings_list(invocation, "CAUSES AND EFFECTS, the lowest layer first", "findings", is_relevant)
+        self.findings_list(invocation, "CAUSAL CHAIN (lowest layer first)", "findings", is_relevant)
     }
 
     /// Adds the findings that keep defib from observing part of the cluster. They are always shown, because nothing
@@ -459,7 +436,7 @@ impl ClusterStateJson {
         let risk = |finding: &OpenFindingJson| finding.class == "risk" && !self.explains_loss(finding);
         [
             self.findings_list(invocation, "RISKS", "risks", risk),
-            self.findings_list(invocation, "ADVICE", "advice", |finding| finding.class == "advice"),
+            self.findings_list(invocation, "RECOMMENDATIONS", "recommendations", |finding| finding.class == "advice"),
         ]
     }
 
@@ -475,21 +452,21 @@ impl ClusterStateJson {
 fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bool, &'static str) {
     match report.state.headline.state {
         HealthLevel::Healthy | HealthLevel::Risk if daemon_running => {
-            ("status", false, "shows what the running defib knows")
+            ("status", false, "shows the status from the running daemon")
         }
-        HealthLevel::Healthy | HealthLevel::Risk => ("run", false, "watches, and keeps a journal"),
+        HealthLevel::Healthy | HealthLevel::Risk => ("run", false, "monitors continuously and records a journal"),
         HealthLevel::Outage | HealthLevel::Degraded
             if !daemon_running && report.missing.iter().any(|missing| missing.credential == "talos") =>
         {
-            ("run", false, "watches the cluster while you repair it, and tells when it works again")
+            ("run", false, "monitors the cluster while you repair it and reports when it recovers")
         }
         HealthLevel::Outage | HealthLevel::Degraded if report.state.decisions.iter().any(|plan| plan.would_run) => {
-            ("recover", true, "shows the plan, and asks before it does anything")
+            ("recover", true, "shows the repair plan and asks for confirmation")
         }
         HealthLevel::Outage | HealthLevel::Degraded => {
-            ("recover --dry-run", true, "shows every check of every playbook, does nothing")
+            ("recover --dry-run", true, "shows each playbook's safety checks without making changes")
         }
-        HealthLevel::Unknown => ("check -o json", false, "shows every probe, every check and every figure"),
+        HealthLevel::Unknown => ("check -o json", false, "shows all probe results, checks and metrics"),
     }
 }
 
@@ -499,7 +476,7 @@ fn probe_summary(report: &CheckReport) -> String {
     let healthy = count(|outcome| outcome == "healthy");
     let unknown = count(|outcome| outcome == "unknown");
     format!(
-        "Seen once, at {}: {} probes, {healthy} ok, {} failed, {unknown} unknown. Nothing was changed.",
+        "Checked at {} with {} probes: {healthy} ok, {} failed, {unknown} unknown. No changes were made.",
         wall_clock::format_date_time(report.at_ms),
         report.probes.len(),
         report.probes.len() - healthy - unknown,
@@ -517,19 +494,23 @@ fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
         .collect();
     let verb = match unchecked.len() {
         0 => return,
-        1 => "risk is",
-        _ => "risks are",
+        1 => "risk",
+        _ => "risks",
     };
     let listed: Vec<_> = unchecked.iter().take(MAX_UNCHECKED_NAMED).copied().collect();
     let more = if unchecked.len() > listed.len() { ", …" } else { "" };
-    page.push_line(&format!("? {} {verb} not judged by one look: {}{more}", unchecked.len(), listed.join(", ")));
+    page.push_line(&format!(
+        "? A one-time check cannot evaluate {} {verb}: {}{more}",
+        unchecked.len(),
+        listed.join(", ")
+    ));
 }
 
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
 fn common_reason(unknown: &UnknownFindingJson) -> &str {
     match unknown.reason.innermost() {
         UnknownReasonJson::NotConfigured { text, .. } => {
-            text.as_deref().unwrap_or("defib.yaml gives no credential for them")
+            text.as_deref().unwrap_or("defib.yaml has no credentials for these checks")
         }
         // A fault on defib's side is the same for every probe.
         UnknownReasonJson::LocalError { text, .. } => text,

@@ -32,7 +32,7 @@ const EXPLANATORY_GUARDS: [&str; 3] = ["quorum", "no-ready-apiserver", "vm-hangs
 pub struct TimelineEntry {
     /// When the event began.
     pub at: UnixMs,
-    /// Who acted: `cluster`, `defib` or `people`.
+    /// Who acted: `cluster`, `defib` or `user`.
     pub actor: &'static str,
     pub text: String,
     /// The rows of the journal that prove it; empty if they have no number yet.
@@ -137,13 +137,13 @@ impl TimelineBuilder {
         let Some(node) = node else { return self.push(at, TimelineEvent::ApiLost) };
         match self.retract(&TimelineEvent::ApiLost) {
             None => self
-                .push(at, TimelineEvent::Text("cluster", format!("✓ the API works at the VIP again: {node} answers"))),
+                .push(at, TimelineEvent::Text("cluster", format!("✓ the API is back up at the VIP, served by {node}"))),
             Some(since) if self.since_cue.insert("moment".to_owned()) => {
-                let text = format!("✗ the API fails at the VIP for {}", HumanDuration(at.since(since)));
+                let text = format!("✗ the API was down at the VIP for {}", HumanDuration(at.since(since)));
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(since) if self.since_cue.insert("moments".to_owned()) => {
-                let text = "✗ the API fails at the VIP again and again, for seconds".to_owned();
+                let text = "✗ the API at the VIP is failing intermittently".to_owned();
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(_) => self.omitted += 1,
@@ -154,7 +154,9 @@ impl TimelineBuilder {
     pub fn on_quorum(&mut self, at: UnixMs, leader: Option<&str>) {
         let Some(leader) = leader else { return self.push(at, TimelineEvent::QuorumLost) };
         match self.retract(&TimelineEvent::QuorumLost) {
-            None => self.push(at, TimelineEvent::Text("cluster", format!("✓ etcd has a quorum again, {leader} leads"))),
+            None => {
+                self.push(at, TimelineEvent::Text("cluster", format!("✓ etcd regained quorum; {leader} is the leader")))
+            }
             Some(_) => self.omitted += 1,
         }
     }
@@ -212,14 +214,14 @@ impl TimelineBuilder {
             RecordBody::Start(_) => {}
             // Reports list changes separately, with the suspects marked.
             RecordBody::Changed(change) if change.kind == "workloads" && self.current_seq.is_none() => {
-                self.push_defib(at, format!("sees a change: {}", change.text))
+                self.push_defib(at, format!("detected a change: {}", change.text))
             }
             RecordBody::Blocker(blocker) if self.on_permission_blocker(at, cluster, blocker) => {}
             RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
                 let text = if self.show_blockers {
                     format!("cannot run {} on {}: {}", blocker.playbook, blocker.node, blocker.text)
                 } else {
-                    format!("does not run {} on {}: {}", blocker.playbook, blocker.node, blocker.text)
+                    format!("did not run {} on {}: {}", blocker.playbook, blocker.node, blocker.text)
                 };
                 let is_first = self.show_blockers
                     || EXPLANATORY_GUARDS.contains(&blocker.check.as_str())
@@ -227,16 +229,18 @@ impl TimelineBuilder {
                 self.push_if_first(is_first, at, text);
             }
             RecordBody::Announced(announced) => self
-                .push_defib(at, format!("announces {} on {}: {}", announced.playbook, announced.node, announced.text)),
+                .push_defib(at, format!("scheduled {} on {}: {}", announced.playbook, announced.node, announced.text)),
             RecordBody::Decision(decision) => self.on_decision(at, decision),
             RecordBody::Run(run) => self.on_run_end(at, run),
             RecordBody::Harm(harm) => {
-                self.push_defib(at, format!("stops acting here, for things got worse: {}", harm.text))
+                self.push_defib(at, format!("stopped acting because the cluster got worse: {}", harm.text))
             }
             RecordBody::Route(route) => {
                 let text = match route.ready.first() {
-                    Some(node) if route.direct => format!("sees that the API works at {node}, though not at the VIP"),
-                    _ => "sees that the API has worked at the VIP for 30s".to_owned(),
+                    Some(node) if route.direct => {
+                        format!("detected that the API is reachable on {node} but not at the VIP")
+                    }
+                    _ => "confirmed that the API has been up at the VIP for 30s".to_owned(),
                 };
                 // The change to the direct route gets one sentence, and so does the change back.
                 let is_first = !route.ready.is_empty() && self.route_entries == u8::from(!route.direct);
@@ -245,7 +249,7 @@ impl TimelineBuilder {
             }
             RecordBody::Command(_) => {
                 let text = line::from_body(body).map_or_else(String::new, |line| line.text);
-                self.push(at, TimelineEvent::Text("people", text));
+                self.push(at, TimelineEvent::Text("user", text));
             }
             _ => self.omitted += 1,
         }
@@ -303,9 +307,9 @@ impl TimelineBuilder {
         });
         rows.extend(self.current_seq);
         let phrase = match self.emitted_cause_layer {
-            None => "finds the cause",
-            Some(before) if layer < before => "finds the cause behind it",
-            Some(_) => "finds another problem",
+            None => "found the root cause",
+            Some(before) if layer < before => "found a deeper root cause",
+            Some(_) => "found another problem",
         };
         self.pending.push(PendingEntry {
             at,
@@ -322,20 +326,20 @@ impl TimelineBuilder {
             self.reported.extend(passed.iter().map(|result| result.check.clone()));
             self.push_defib(
                 at,
-                format!("runs the playbook {playbook} on {node}. All {} safety checks passed", passed.len()),
+                format!("started playbook {playbook} on {node} (all {} safety checks passed)", passed.len()),
             );
         } else {
             let is_first = self.reported.insert(format!("evidence {playbook}"));
-            self.push_if_first(is_first, at, format!("saves the logs of {node}, and changes nothing"));
+            self.push_if_first(is_first, at, format!("started saving logs from {node} (read-only)"));
         }
     }
 
     fn on_run_end(&mut self, at: UnixMs, run: &RunBody) {
         let text = match run.outcome() {
-            Some(RunOutcome::Recovered) => format!("sees that it worked: {}", run.text),
-            Some(RunOutcome::PartiallyRecovered) => format!("sees that it helped, but not enough: {}", run.text),
+            Some(RunOutcome::Recovered) => format!("verified: {}", run.text),
+            Some(RunOutcome::PartiallyRecovered) => format!("partially fixed the problem: {}", run.text),
             Some(RunOutcome::InstructionsIssued) => return,
-            _ => format!("sees that it did not help ({}): {}", run.state, run.text),
+            _ => format!("did not fix the problem ({}): {}", run.state, run.text),
         };
         let is_first = self.reported.contains(&run.run);
         self.push_if_first(is_first, at, text);
@@ -407,20 +411,20 @@ fn render_entry(PendingEntry { at, event, rows }: PendingEntry) -> TimelineEntry
     };
     let (actor, text) = match event {
         TimelineEvent::Text(actor, text) => (actor, text),
-        TimelineEvent::ApiLost => ("cluster", "✗ the API fails at the VIP".to_owned()),
-        TimelineEvent::QuorumLost => ("cluster", "✗ etcd has no quorum: nothing can be written".to_owned()),
-        TimelineEvent::Finding(finding, nodes) => ("defib", format!("sees that {}", title(&finding, &nodes))),
+        TimelineEvent::ApiLost => ("cluster", "✗ the API is down at the VIP".to_owned()),
+        TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
+        TimelineEvent::Finding(finding, nodes) => ("defib", format!("detected that {}", title(&finding, &nodes))),
         TimelineEvent::IntermittentFinding(finding, nodes) => {
-            ("defib", format!("sees this again and again: {}", title(&finding, &nodes)))
+            ("defib", format!("detected an intermittent problem: {}", title(&finding, &nodes)))
         }
         TimelineEvent::RootCause(phrase, finding, nodes) => ("defib", format!("{phrase}: {}", title(&finding, &nodes))),
         TimelineEvent::WouldRun(playbook, node, reason) => {
-            ("defib", format!("would run {playbook} on {node} now. It may not: {reason}"))
+            ("defib", format!("would run {playbook} on {node} now, but {reason}"))
         }
         TimelineEvent::KubeletBackoff(nodes, wait) => {
             let also = if nodes.len() > 1 { format!(" (also {})", nodes[1..].join(", ")) } else { String::new() };
-            let text = format!("waits {} before it starts the API server again{also}", HumanDuration(wait));
-            ("cluster", format!("the kubelet of {} {text}", nodes[0]))
+            let text = format!("is backing off {} before restarting the API server{also}", HumanDuration(wait));
+            ("cluster", format!("the kubelet on {} {text}", nodes[0]))
         }
     };
     TimelineEntry { at, actor, text, rows }

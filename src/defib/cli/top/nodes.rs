@@ -117,7 +117,7 @@ pub(super) fn node_table(
 fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
     let vip = match &state.vip {
         Some(_) => state.cell(StackLayer::Vip, "cluster").to_string(),
-        None => "- none is configured".to_owned(),
+        None => "- not configured".to_owned(),
     };
     let lost =
         state.findings.iter().any(|finding| finding.key.finding == diagnosis::ETCD_QUORUM_LOST && !finding.flapping);
@@ -157,7 +157,7 @@ pub(super) fn metric_graphs(watch: &TopState, state: &ClusterStateJson, rows: us
             side_by_side(align_bottom(fit_width(line(node, BOLD), name_width - 1), rows), name_width, plot)
         };
         let lines = state.nodes.iter().flat_map(node_rows).collect();
-        framed(line(PLOTTED_METRICS[index].title, BOLD), lines, line("1 ms to 1 s, logarithmic", DIM), width)
+        framed(line(PLOTTED_METRICS[index].title, BOLD), lines, line("1 ms to 1 s, log scale", DIM), width)
     };
     side_by_side(graph(0, width / 2), width / 2, graph(1, width - width / 2))
 }

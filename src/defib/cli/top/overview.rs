@@ -51,9 +51,9 @@ impl ClusterRenderer<'_> {
     /// Lays out the overview in `rows` rows.
     pub(super) fn overview(&self, rows: usize) -> ViewSections {
         let above = self.banner();
-        let mut middle = self.diagnosis();
         let mut below = self.activity();
         let nodes = self.state.nodes.len().max(1);
+        let mut middle = self.fitting_diagnosis(rows.saturating_sub(above.len() + below.len() + nodes + 2));
         let mut spare = rows.saturating_sub(above.len() + middle.len() + below.len() + nodes + 2);
         let show_graphs = spare >= nodes + 2;
         below.extend(nodes::node_table(self.watch, self.state, !show_graphs, self.width));
@@ -98,24 +98,22 @@ impl ClusterRenderer<'_> {
         labeled_paragraph(label, &with_invocation(text, self.command_prefix), PLAIN, self.width)
     }
 
-    /// Renders the impact, the cause and, directly below it, the next steps.
-    fn diagnosis(&self) -> Vec<StyledLine> {
-        let ClusterHeadline {
-            state,
-            affected,
-            cause,
-            confidence,
-            recent_changes,
-            other_problems,
-            next_steps,
-            owner,
-            runbook,
-            ..
-        } = &self.state.headline;
+    /// Renders the diagnosis with the longest form of the cause that fits in `rows` rows, or else the shortest.
+    fn fitting_diagnosis(&self, rows: usize) -> Vec<StyledLine> {
+        let forms = self.state.cause_forms();
+        let fitting = forms.iter().map(|cause| self.diagnosis(cause)).find(|lines| lines.len() <= rows);
+        fitting.unwrap_or_else(|| self.diagnosis(forms.last().map_or(&[], Vec::as_slice)))
+    }
+
+    /// Renders the impact, the paragraphs of the `cause` and, directly below them, the next steps.
+    fn diagnosis(&self, cause: &[String]) -> Vec<StyledLine> {
+        let ClusterHeadline { state, affected, recent_changes, other_problems, next_steps, owner, runbook, .. } =
+            &self.state.headline;
         let mut lines = Vec::new();
-        lines.extend(affected.iter().flat_map(|text| self.labeled_text("who", text)));
-        let confidence = confidence.as_ref().map(|confidence| format!("({confidence}) ")).unwrap_or_default();
-        lines.extend(cause.iter().flat_map(|text| self.labeled_text("why", &format!("{confidence}{text}"))));
+        lines.extend(affected.iter().flat_map(|text| self.labeled_text("affects", text)));
+        for (index, text) in cause.iter().enumerate() {
+            lines.extend(self.labeled_text(if index == 0 { "why" } else { "" }, text));
+        }
         for (index, step) in next_steps.iter().enumerate() {
             let label = concat_lines([
                 line(if index == 0 { " you " } else { "     " }, DIM),
@@ -221,8 +219,8 @@ fn limit_gauge(limit: &RunLimitJson) -> StyledLine {
     let filled = if full { CELLS } else { (used.saturating_mul(CELLS) / max_runs).max(1) };
     let bar: String = (0..CELLS).map(|cell| if cell < filled { '■' } else { '□' }).collect();
     let usage = match room_in_ms {
-        _ if *exhausted => "used up until you acknowledge it".to_owned(),
-        Some(ms) => format!("full for {}", format_seconds(Duration::from_secs(ms / 1000))),
+        _ if *exhausted => "exhausted until acknowledged".to_owned(),
+        Some(ms) => format!("next run allowed in {}", format_seconds(Duration::from_secs(ms / 1000))),
         None => format!("{used} of {max_runs} in {}", HumanDuration(Duration::from_secs(*window_s))),
     };
     concat_lines([

@@ -32,7 +32,7 @@ pub(super) enum TopView {
 
 /// Each view with its key and its name.
 const VIEWS: [(TopView, &str, &str); 5] = [
-    (TopView::Overview, "1", "now"),
+    (TopView::Overview, "1", "status"),
     (TopView::Findings, "2", "findings"),
     (TopView::Events, "3", "events"),
     (TopView::Clusters, "4", "clusters"),
@@ -40,21 +40,21 @@ const VIEWS: [(TopView, &str, &str); 5] = [
 ];
 
 const HELP: [(&str, &str); 16] = [
-    ("1  Esc", "now: the cause, your steps, what defib does next, and the nodes"),
-    ("2", "every finding with its causes, and the limits in use"),
-    ("3", "what defib found, decided and did, the newest first"),
-    ("4", "all clusters, the worst first. Enter opens one"),
-    ("Tab", "the next view"),
-    ("↑ ↓  k j", "scroll; also PgUp, PgDn, Home and End"),
-    ("← →  h l", "another cluster. Until you choose one, you see the worst"),
-    ("q  Ctrl-C", "leave. defib goes on watching"),
+    ("1  Esc", "status: root cause, next steps, defib's plan and nodes"),
+    ("2", "all findings with their causes, and run limits in use"),
+    ("3", "events (findings, decisions and actions), newest first"),
+    ("4", "all clusters, worst first; Enter opens the selected cluster"),
+    ("Tab", "next view"),
+    ("↑ ↓  k j", "scroll (also PgUp, PgDn, Home and End)"),
+    ("← →  h l", "switch cluster (default: the cluster in the worst state)"),
+    ("q  Ctrl-C", "quit; the daemon keeps running"),
     ("", ""),
-    ("signs", "✗ outage   ▼ degraded   ! at risk   ? unknown   ✓ healthy"),
-    ("▁▂▄▆█", "a bar for each answer since you opened this; · is unknown"),
+    ("symbols", "✗ outage   ▼ degraded   ! at risk   ? unknown   ✓ healthy"),
+    ("▁▂▄▆█", "one bar per sample since top started; · means no data"),
     ("", ""),
-    ("to act", "This screen changes nothing. In another terminal:"),
-    ("", "`defib recover` shows a plan, and asks before it acts"),
-    ("", "`defib pause --reason WHY` before you change a node"),
+    ("actions", "This screen is read-only. Use another terminal:"),
+    ("", "`defib recover` shows a plan and asks for confirmation"),
+    ("", "`defib pause --reason WHY` pauses repairs while you work on a node"),
     ("", "`defib explain` shows what blocks each playbook"),
 ];
 
@@ -121,12 +121,12 @@ impl TopScreen {
                 lines.push(line("STALE", BADGE.fg(Color::Red)));
             }
             if state.is_some_and(|state| state.simulated) {
-                lines.push(line("MODEL", BADGE));
+                lines.push(line("SIMULATION", BADGE));
             }
             for state in &watch.states {
                 lines.push(concat_lines([state_label(state), line(format!(" {}", state.cluster), BOLD)]));
             }
-            lines.push(line("too small; q quits", DIM));
+            lines.push(line("window too small; q quits", DIM));
             return lines;
         }
         let mut lines = vec![header_line(watch, state, now, width)];
@@ -240,11 +240,11 @@ fn state_label(state: &ClusterStateJson) -> StyledLine {
 /// Renders the header: the mode, a count of clusters per state, and whether the data is live.
 fn header_line(watch: &TopState, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> StyledLine {
     let simulated = state.is_some_and(|state| state.simulated);
-    let model_notice = if simulated { " MODEL: nothing here is real " } else { "" };
+    let model_notice = if simulated { " SIMULATION " } else { "" };
     let state = match (state, watch.stale_reason(now), watch.age(now)) {
         (Some(state), None, _) => state,
         (_, _, Some(age)) => {
-            let text = format!(" STALE: what follows is {age} old {model_notice}");
+            let text = format!(" STALE: last updated {age} ago {model_notice}");
             return line(format!("{text:<width$}"), BADGE.fg(Color::Red));
         }
         _ => return line(" no data", BOLD),
@@ -253,7 +253,7 @@ fn header_line(watch: &TopState, state: Option<&ClusterStateJson>, now: Instant,
     if simulated {
         left.push(line(model_notice, BADGE.fg(Color::Magenta)));
     }
-    left.push(line(format!(" mode {} ", state.mode), DIM));
+    left.push(line(format!(" {} mode ", state.mode), DIM));
     if watch.states.len() > 1 {
         for level in HealthLevel::ALL.into_iter().rev() {
             let count = watch.states.iter().filter(|state| state.headline.state == level).count();
@@ -318,6 +318,6 @@ fn clusters_view(watch: &TopState, selected: usize, now: Instant, width: usize) 
         let cause = line(cause, if state.headline.state == HealthLevel::Healthy { DIM } else { PLAIN });
         row(if index == selected { " > " } else { "   " }, [name, state_label(state), duration, cause])
     };
-    let above = vec![row("   ", ["cluster", "state", "for", "cause"].map(|title| line(title, DIM)))];
+    let above = vec![row("   ", ["cluster", "state", "for", "root cause"].map(|title| line(title, DIM)))];
     ViewSections { above, middle: watch.states.iter().enumerate().map(cluster).collect(), below: Vec::new() }
 }

@@ -32,13 +32,13 @@ pub(super) struct PlottedMetric {
 pub(super) const PLOTTED_METRICS: [PlottedMetric; 2] = [
     PlottedMetric {
         short_title: "fsync p99",
-        title: "etcd's disk: fsync p99",
+        title: "etcd WAL fsync p99",
         layer: StackLayer::Etcd,
         read_ms: |metrics| metrics.fsync_p99_ms,
     },
     PlottedMetric {
         short_title: "/readyz",
-        title: "API latency: /readyz",
+        title: "API latency (/readyz)",
         layer: StackLayer::Apiserver,
         read_ms: |metrics| metrics.apiserver_took_ms,
     },
@@ -125,12 +125,12 @@ impl TopState {
             return self.failure.clone();
         }
         let problem = match self.updated_at {
-            None => return Some("Asking the daemon …".to_owned()),
-            Some(at) if now.duration_since(at) > STALE_AFTER => "The daemon does not answer",
-            Some(_) if self.states.iter().any(is_loop_stalled) => "The daemon's loop stands still",
+            None => return Some("Connecting to the daemon …".to_owned()),
+            Some(at) if now.duration_since(at) > STALE_AFTER => "The daemon is not responding",
+            Some(_) if self.states.iter().any(is_loop_stalled) => "The daemon's main loop is stalled",
             Some(_) => return None,
         };
-        Some(format!("{problem}, so nothing is watched. To look without it: `defib check`."))
+        Some(format!("{problem}, so no cluster is monitored. Run `defib check` to check without the daemon."))
     }
 
     /// Returns the age of the states in whole seconds, or `None` if there are none.

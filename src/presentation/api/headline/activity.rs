@@ -23,21 +23,24 @@ pub(super) fn describe_activity(context: TextContext<'_>, status: &ClusterStatus
     if let Some(harm) = &status.harm {
         let ack_command = harm.ack_command(&context.cluster.name);
         return format!(
-            "nothing more until an operator has looked: {harm}. When it is safe for defib to act again: `{ack_command}`."
+            "stopped acting after {} ({} on {}) because {}. Check the cluster. To let defib act again, run \
+             `{ack_command}`.",
+            harm.run, harm.playbook, harm.node, harm.loss
         );
     }
     if let Some(pause) = status.pauses.iter().find(|pause| pause.blocks_from <= ActionClass::Service) {
-        return format!("nothing by itself: paused by {}.", pause.by);
+        return format!("automatic repairs are paused by {}.", pause.by);
     }
     if status.self_isolated {
-        return "nothing while it is cut off. The cluster may be healthy: do not restart a node because of this."
+        return "cannot act without network connectivity. The cluster may be healthy, so do not restart a node \
+                because of this."
             .to_owned();
     }
     if status.decisions.is_empty() {
         return if status.findings.iter().all(|finding| finding.class == Severity::Advice) {
-            "watching.".to_owned()
+            "is monitoring.".to_owned()
         } else {
-            "nothing: no playbook can repair this.".to_owned()
+            "has no playbook for this problem.".to_owned()
         };
     }
     describe_plans(context.mode, status)
@@ -47,7 +50,7 @@ pub(super) fn describe_activity(context: TextContext<'_>, status: &ClusterStatus
 /// text every second.
 pub(in crate::api) fn describe_phase(run: &RunStatus) -> String {
     match run.starts_at {
-        Some(at) => format!("starts at {} unless somebody pauses it", wall_clock::format_time(at.0)),
+        Some(at) => format!("starts at {} unless defib is paused", wall_clock::format_time(at.0)),
         None => run.phase.to_owned(),
     }
 }
@@ -63,29 +66,32 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
     let Some(ready) = plans.iter().find(|plan| plan.would_run && !is_read_only(plan)) else {
         return match (status.mode(mode), &status.unreadable_credentials) {
             (OperatingMode::Observe, Some(unread)) => {
-                format!("nothing: {unread}. Until that is repaired, defib only observes. Repair this outage yourself.")
+                format!("is only observing until its credentials are fixed ({unread}). Repair the cluster manually.")
             }
             (OperatingMode::Observe, None) => {
-                "nothing, now or later, in mode observe. Repair this yourself.".to_owned()
+                "takes no action in observe mode. Repair the cluster manually.".to_owned()
             }
             (OperatingMode::Ask | OperatingMode::Act, _) => describe_nearest_plan(&plans),
         };
     };
     // For a proven playbook, the command is already the operator's first step.
-    let recover_hint =
-        if playbook_awaiting_recover(mode, status).is_some() { "" } else { " `defib recover` runs it once." };
+    let recover_hint = if playbook_awaiting_recover(mode, status).is_some() {
+        ""
+    } else {
+        " To start the repair, use `defib recover`."
+    };
     match status.mode(mode) {
         OperatingMode::Observe => match &status.unreadable_credentials {
             Some(unread) => {
-                format!("nothing: {unread}. Until that is repaired, defib only observes. It would run {runnable}.")
+                format!("is only observing until its credentials are fixed ({unread}). It would run {runnable}.")
             }
-            None => format!("nothing, in mode observe. It would run {runnable}.{recover_hint}"),
+            None => format!("takes no action in observe mode, but would run {runnable}.{recover_hint}"),
         },
         OperatingMode::Ask if status.proposal.is_some() => describe_proposal(status, &plans),
-        OperatingMode::Act if !unblocked.is_empty() => format!("about to run {unblocked}."),
+        OperatingMode::Act if !unblocked.is_empty() => format!("is about to run {unblocked}."),
         OperatingMode::Ask | OperatingMode::Act => {
             let reason = ready.blockers.first().map_or("", |blocker| blocker.text.as_str());
-            format!("nothing by itself. {runnable} is ready to run, but {reason}.{recover_hint}")
+            format!("is ready to run {runnable}, but {reason}.{recover_hint}")
         }
     }
 }
@@ -114,13 +120,14 @@ pub(in crate::api) fn describe_check_activity(context: TextContext<'_>, status: 
     let plans = blockers::ranked_plans(status, status.now.mono);
     let runnable = format_plans(plans.iter().filter(|plan| plan.would_run && !is_read_only(plan)));
     if !runnable.is_empty() {
-        return context.qualify_commands(&format!("only looked. `defib recover` can run {runnable}, and asks first."));
+        return context
+            .qualify_commands(&format!("took no action. `defib recover` can run {runnable} after you confirm."));
     }
     match first_applicable(&plans) {
         Some((plan, Some(blocker))) => {
-            format!("only looked. The nearest playbook, {}, is blocked: {}.", format_plan(plan), blocker.text)
+            format!("took no action. {} is blocked because {}.", format_plan(plan), blocker.text)
         }
-        _ => "only looked. No playbook answers this.".to_owned(),
+        _ => "took no action. No playbook applies.".to_owned(),
     }
 }
 
@@ -131,13 +138,14 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookPlanJson]) -> Stri
         Some(plan) => format_plan(plan),
         None => format!("{} on {}", proposal.playbook, proposal.node),
     };
-    format!("waits for an operator to approve {label}: `defib approve {}`.", proposal.run)
+    format!("is waiting for approval to run {label}: `defib approve {}`.", proposal.run)
 }
 
 /// Describes the playbook that would run first, and what it waits for.
 fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
     let Some((plan, blocker)) = first_applicable(plans) else {
-        return "nothing yet: no playbook that you allowed can repair what is known so far. `defib explain --all` shows the others.".to_owned();
+        return "has no allowed playbook for the current findings. `defib explain --all` lists all playbooks."
+            .to_owned();
     };
     let only_early =
         plan.blockers.iter().all(|blocker| [WHEN_CONDITION, AUTHORITY_GUARD].contains(&blocker.check.as_str()));
@@ -153,16 +161,16 @@ fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
         Some(blocker) if blocker.unblocked_by == UnblockCategory::Time => {
             // defib does not suggest an unproven playbook.
             let waive_hint =
-                if only_early && !plan.unproven { " To run it now: `defib recover --waive-for`." } else { "" };
-            format!("waits {}. Then it runs {label}, if that is still needed.{waive_hint}", blocker.unblock_text)
+                if only_early && !plan.unproven { " To skip the wait, run `defib recover --waive-for`." } else { "" };
+            format!("is waiting {}, then runs {label} if still needed.{waive_hint}", blocker.unblock_text)
         }
         Some(blocker) if blocker.until == UnblockConditionJson::Acknowledgement => {
             let PlaybookPlanJson { playbook, node, .. } = plan;
             let ack_command = format!("`defib ack --playbook {playbook} --node {node}`");
-            format!("nothing yet: {}. Repair {node} by hand, then run {ack_command}.", blocker.text)
+            format!("is blocked because {}. Repair {node} manually, then run {ack_command}.", blocker.text)
         }
-        Some(blocker) => format!("does not run {label} now: {}.", blocker.text),
-        None => format!("does not run {label} now."),
+        Some(blocker) => format!("cannot run {label} because {}.", blocker.text),
+        None => format!("cannot run {label} now."),
     }
 }
 

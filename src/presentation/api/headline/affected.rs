@@ -11,13 +11,13 @@ use defib_system::wall_clock;
 use crate::api::level::{self, HealthLevel};
 
 /// The sentence used if defib cannot evaluate the cluster.
-pub(crate) const IMPACT_UNKNOWN: &str = "Not known: defib cannot see whether the cluster works.";
+pub(crate) const IMPACT_UNKNOWN: &str = "Unknown; defib cannot determine whether the cluster works.";
 
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
-    ("nodes-lost", "Pods on the lost nodes get no traffic"),
-    ("workers-memory-short", "Pods on the workers that are out of memory get killed"),
-    ("nodes-flapping", "Pods on the nodes that flap lose their traffic at times"),
+    ("nodes-lost", "Pods on the lost nodes receive no traffic"),
+    ("workers-memory-short", "Pods on the workers that are out of memory are being killed"),
+    ("nodes-flapping", "Pods on the flapping nodes intermittently lose traffic"),
 ];
 
 /// Returns `None` if the cluster is healthy.
@@ -30,9 +30,9 @@ pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Opt
     let open: Vec<&DiagnosisRule> =
         status.present_findings().filter_map(|finding| diagnosis::find_rule(finding.key.rule)).collect();
     Some(match (pod_impact(status, &open), control_plane_impact(status, &open)) {
-        (None, None) => format!("Nobody now: applications run, and kubectl works.{}", last_outage(status)),
-        (None, Some(failure)) => format!("Running pods go on, but {failure}."),
-        (Some(pods), None) => format!("{pods}; other pods go on, and kubectl works."),
+        (None, None) => format!("No current impact; workloads and kubectl work.{}", last_outage(status)),
+        (None, Some(failure)) => format!("Existing pods keep running, but {failure}."),
+        (Some(pods), None) => format!("{pods}; other pods and kubectl are unaffected."),
         (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
     })
 }
@@ -40,7 +40,11 @@ pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Opt
 /// A further sentence about an outage that has ended; empty if there was none.
 fn last_outage(status: &ClusterStatus) -> String {
     let Some(OutagePeriod { started_at: began, ended_at: Some(ended) }) = status.outage else { return String::new() };
-    format!(" The outage lasted {}, until {}.", HumanDuration(ended.since(began)), wall_clock::format_time(ended.0))
+    format!(
+        " The outage lasted {} and ended at {}.",
+        HumanDuration(ended.since(began)),
+        wall_clock::format_time(ended.0)
+    )
 }
 
 fn has_impact(open: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
@@ -50,7 +54,7 @@ fn has_impact(open: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
 /// Describes the affected applications, or returns `None` if running pods are unaffected.
 fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String> {
     if has_impact(open, OutageImpact::NodesNotReady) {
-        return Some("Applications fail: pods on the NotReady nodes get no traffic".to_owned());
+        return Some("Pods on the NotReady nodes receive no traffic".to_owned());
     }
     // A flapping worker finding still means that pods are affected.
     let workers =
@@ -65,7 +69,7 @@ fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String>
     if nodes.is_empty() || control_plane_impact(status, open).is_some() {
         return None;
     }
-    Some(format!("Only pods on {}, if any", Vec::from_iter(nodes).join(", ")))
+    Some(format!("Only pods running on {}", Vec::from_iter(nodes).join(", ")))
 }
 
 /// Describes what the control plane fails to do, or returns `None` if it fully works.
@@ -82,21 +86,21 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
     Some(if no_api || no_quorum || no_vip && halted {
-        "nothing new starts, what fails is not replaced, and kubectl does not work"
+        "kubectl fails and no pods are scheduled or replaced"
     } else if has(OutageImpact::NoWrites) {
-        "nothing new starts, what fails is not replaced, and kubectl cannot change anything"
+        "kubectl cannot make changes and no pods are scheduled or replaced"
     } else if no_vip {
-        "whatever uses the VIP cannot reach the API: kubectl, and perhaps the kubelets"
+        "clients that use the VIP (kubectl, possibly kubelets) cannot reach the API"
     } else if has(OutageImpact::NoControllers) {
-        "lost pods are not replaced, and nothing is rolled out or scaled; kubectl works"
+        "failed pods are not replaced, and rollouts and scaling are stalled; kubectl works"
     } else if has(OutageImpact::NoScheduling) {
-        "new pods stay Pending, also those that replace lost ones; kubectl works"
+        "new and replacement pods stay Pending; kubectl works"
     } else if has(OutageImpact::NodesNotReady) {
-        "the API works"
+        "the API is up"
     } else if status.recent_outages > 1 || flapping.any(|rule| fails_requests(rule.class)) {
-        "deployments and kubectl may fail at times"
+        "deployments and kubectl may fail intermittently"
     } else if open.iter().any(|rule| rule.has_tag(RuleTag::BypassVip)) {
-        "clients cannot reach the VIP from defib's host, and perhaps from others"
+        "the VIP is unreachable from defib's host and possibly from other clients"
     } else if has_slow_apiserver {
         "deployments and kubectl may be slow"
     } else {

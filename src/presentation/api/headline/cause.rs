@@ -13,7 +13,9 @@ use super::{finding_title, is_about_workers, ranked_risks};
 use crate::api::level::{self, HealthLevel};
 
 /// The separator between a cause and the hint on how to confirm it.
-pub(crate) const HINT_SEPARATOR: &str = ". To find out more, ";
+pub(crate) const HINT_SEPARATOR: &str = ". To investigate, ";
+/// The start of a cause that only describes a symptom.
+pub(crate) const CAUSE_NOT_IDENTIFIED: &str = "root cause not identified yet";
 
 /// Confidence that the root finding is the cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +49,6 @@ impl CauseConfidence {
 pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     let Some(root) = status.root_cause() else { return describe_risk(status) };
     let rule = diagnosis::find_rule(root.rule)?;
-    let description = describe_root(status, root);
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
     // The failure of all API servers is a symptom too, unless one exited: it may have logged the reason.
     let all_apiservers_down = rule.component == Component::Apiserver
@@ -56,14 +57,19 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseCon
         && level::all_apiservers_down(status);
     if is_symptom(rule.name) || all_apiservers_down {
         let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
-        return Some((format!("not known yet why {description}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure));
+        return Some(unidentified_cause(&describe_root(status, root, "; "), &hint));
     }
+    let description = describe_root(status, root, ": ");
     let is_confirmed = status.present_findings().any(|finding| finding.key == *root && is_verified(status, finding));
     Some(match unchecked_hint {
         Some(hint) => (format!("{description}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
         None if is_confirmed && rule.failure_mode == FailureMode::Invalid => (description, CauseConfidence::Certain),
         None => (description, CauseConfidence::Likely),
     })
+}
+
+fn unidentified_cause(symptom: &str, hint: &str) -> (String, CauseConfidence) {
+    (format!("{CAUSE_NOT_IDENTIFIED}: {symptom}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure)
 }
 
 /// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
@@ -80,14 +86,16 @@ fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     let evidence = first.evidence(status.now);
     let on_other_nodes =
         status.findings.iter().any(|finding| finding.key.rule == rule.name && finding.key != first.key);
+    let hint = risk_hint(rule);
     let description = match first.key.subject.node() {
         _ if evidence.is_empty() => title,
+        _ if !in_headline && hint.is_some() => format!("{title}; {evidence}"),
         _ if !in_headline => format!("{title}: {evidence}"),
-        Some(node) if on_other_nodes => format!("{node}: {evidence}"),
+        Some(node) if on_other_nodes => format!("on {node}, {evidence}"),
         _ => evidence.into_owned(),
     };
-    Some(match risk_hint(rule) {
-        Some(hint) => (format!("not known yet: {description}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
+    Some(match hint {
+        Some(hint) => unidentified_cause(&description, hint),
         None if in_headline && is_verified(status, first) => (description, CauseConfidence::Certain),
         None => (description, CauseConfidence::Likely),
     })
@@ -101,16 +109,16 @@ fn is_verified(status: &ClusterStatus, finding: &Finding) -> bool {
 /// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
 fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
     Some(match (rule.component, rule.failure_mode) {
-        (Component::Leases, FailureMode::SymptomOnly) => "read the kubelet's log there",
+        (Component::Leases, FailureMode::SymptomOnly) => "check the kubelet logs on that node",
         (Component::Machine, FailureMode::SymptomOnly | FailureMode::Exhausted) => {
-            "read the logs of the machine and of its host"
+            "check the logs of the node and its host"
         }
-        (Component::Talos, FailureMode::SymptomOnly) => "look at the machine's console",
+        (Component::Talos, FailureMode::SymptomOnly) => "check the node's console",
         (Component::Vip, FailureMode::SymptomOnly) => "check the network of the node that holds the VIP",
-        (Component::EtcdQuorum, FailureMode::Slow) => "read etcd's log",
-        (Component::Apiserver, FailureMode::Slow) => "read the log of that API server",
+        (Component::EtcdQuorum, FailureMode::Slow) => "check the etcd logs",
+        (Component::Apiserver, FailureMode::Slow) => "check that API server's logs",
         (Component::Host, FailureMode::Unavailable) | (Component::Vm, FailureMode::Unresponsive) => {
-            "look at the host's console"
+            "check the host's console"
         }
         _ => return None,
     })
@@ -130,16 +138,18 @@ fn impact_of(finding: &str) -> Option<OutageImpact> {
 /// Returns how to find a symptom's cause once defib has checked all that it can. The commands are in the steps.
 fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
     match impact_of(rule.name) {
-        Some(OutageImpact::VipUnreachable) => "see whether a node holds the VIP",
-        Some(OutageImpact::VipUnusable) => "read the log of what answers at the VIP",
-        Some(OutageImpact::NoWrites) => "read etcd's log: its members are slow, or do not reach each other",
-        Some(OutageImpact::NodesNotReady) => "read the kubelet's log on one of these nodes",
-        Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => "read the log of its last container",
+        Some(OutageImpact::VipUnreachable) => "check whether a node holds the VIP",
+        Some(OutageImpact::VipUnusable) => "check the logs of the server behind the VIP",
+        Some(OutageImpact::NoWrites) => "check the etcd logs for slow or unreachable members",
+        Some(OutageImpact::NodesNotReady) => "check the kubelet logs on an affected node",
+        Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => {
+            "check the logs of the last container that ran"
+        }
         None if rule.component == Component::ObserverNetwork => {
-            "check the link, the routes and the firewall of defib's host"
+            "check the network link, routes and firewall on defib's host"
         }
         Some(OutageImpact::NoAccess | OutageImpact::NoApiServer) | None => {
-            "read the log of an API server, and its failed checks"
+            "check an API server's logs and failed readiness checks"
         }
     }
 }
@@ -167,18 +177,18 @@ fn how_to_check(unknown: &UnknownCondition, rule: &DiagnosisRule) -> Option<Stri
     let component = rule.component.spec().name;
     Some(match innermost_reason(&unknown.reason) {
         UnknownReason::Pending(_) => {
-            format!("wait some seconds: defib begins to see that {}", finding_title(&[&unknown.key]))
+            format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key]))
         }
         _ if !unknown.class.is_failure() => return None,
         // Other machines than those of Talos have no such credential.
         UnknownReason::NotConfigured(probe) if probe.spec().requires == ProbeRequirement::Talos => {
-            format!("look on the node: without `talos` in defib.yaml, defib cannot check {component}")
+            format!("log in to the node (defib cannot check {component} without `talos` in defib.yaml)")
         }
         UnknownReason::NotConfigured(probe) => {
-            format!("add {} to defib.yaml: then defib can check {component}", probe.config_keys()?)
+            format!("add {} to defib.yaml so that defib can check {component}", probe.config_keys()?)
         }
         UnknownReason::ObserverSide { probe, .. } => {
-            format!("repair defib's access to {}: `defib check` shows what fails", probe.noun())
+            format!("fix defib's access to {} (`defib check` shows the error)", probe.noun())
         }
         _ => return None,
     })
@@ -193,8 +203,8 @@ fn innermost_reason(reason: &UnknownReason) -> &UnknownReason {
     if let UnknownReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
 }
 
-/// Describes the root cause on every node that has it, with its evidence.
-fn describe_root(status: &ClusterStatus, root: &FindingKey) -> String {
+/// Describes the root cause on every node that has it, then `separator` and its evidence.
+fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> String {
     let keys =
         status.findings.iter().filter(|finding| finding.key.rule == root.rule && finding.explained_by.is_empty());
     let mut keys: Vec<&FindingKey> = keys.map(|finding| &finding.key).collect();
@@ -202,13 +212,13 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> String {
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
     let absence_note = match status.worst_incident() {
         _ if !keys.is_empty() || open.is_some() => "",
-        Some(incident) if incident.open_count > 1 => " again and again, but not now",
-        Some(_) => ". That has ended, but its effects last",
+        Some(incident) if incident.open_count > 1 => ". This is intermittent and not present right now",
+        Some(_) => ". This is resolved, but its effects persist",
         None => "",
     };
     let shared = status.shared_fault.as_ref().map(|shared| {
         format!(
-            ". It began on {} nodes within {}",
+            ". It started on {} nodes within {}",
             shared.nodes.len(),
             HumanDuration(shared.onset_window.max(Duration::from_secs(1)))
         )
@@ -218,17 +228,17 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> String {
     }
     // The evidence is from the root cause's node, which may not be the first in the list.
     let node_prefix = match root.subject.node() {
-        Some(node) if keys.first() != Some(&root) => format!("{node}: "),
+        Some(node) if keys.first() != Some(&root) => format!("on {node}, "),
         _ => String::new(),
     };
     let evidence = match open.map(|finding| finding.evidence(status.now)) {
-        Some(text) if !text.is_empty() => format!(": {}{node_prefix}{text}", describe_oom_kills(status, root)),
+        Some(text) if !text.is_empty() => format!("{separator}{}{node_prefix}{text}", describe_oom_kills(status, root)),
         _ => String::new(),
     };
     let title = match status.route.ready.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule) == Some(OutageImpact::VipUnreachable) => {
-            format!("the VIP is dead while {ready} of {} API servers work", status.node_metrics.len())
+            format!("the VIP is unreachable although API servers are ready ({ready} of {})", status.node_metrics.len())
         }
         _ => finding_title(&keys),
     };
@@ -244,7 +254,7 @@ fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> String {
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
     if has_component(root, Component::Memory) && killed_on_root_node {
-        format!("the kernel has killed the API server of {}; ", nodes.join(", "))
+        format!("the API server on {} was OOM-killed; ", nodes.join(", "))
     } else {
         String::new()
     }

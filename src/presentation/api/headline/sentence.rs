@@ -15,35 +15,29 @@ use crate::api::{TextContext, group_by_key};
 
 pub(super) fn describe_state(context: TextContext<'_>, state: HealthLevel, status: &ClusterStatus) -> String {
     let unstable = match status.recent_outages {
-        count if count > 1 => format!(" There were {count} outages recently."),
+        count if count > 1 => format!(" There were {count} recent outages."),
         _ if state != HealthLevel::Risk && !status.flapping_absent.is_empty() => {
-            " Something failed again and again recently.".to_owned()
+            " There were intermittent failures recently.".to_owned()
         }
         _ => String::new(),
     };
     match state {
-        HealthLevel::Healthy if status.recent_outages > 1 => format!("People can use the cluster.{unstable}"),
-        HealthLevel::Healthy => format!("Everything that is watched answers as it should.{}", monitoring_gaps(status)),
+        HealthLevel::Healthy if status.recent_outages > 1 => format!("The Kubernetes API is up.{unstable}"),
+        HealthLevel::Healthy => format!("All monitored components are healthy.{}", monitoring_gaps(status)),
         HealthLevel::Unknown if status.self_isolated => {
-            "defib itself is cut off: nothing that it watches answers, nor does anything else.".to_owned()
+            "defib has lost network connectivity. Neither the cluster nor any network check address responds."
+                .to_owned()
         }
         HealthLevel::Unknown => {
             let unknown_outages = status.unknown.iter().filter(|unknown| unknown.class == Severity::Outage);
             // A probe that ran and failed says more than a probe that is not configured.
             let reason = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
-            let reason = match reason {
-                Some(unknown) => format!(": {}", unknown.reason),
-                None => String::new(),
-            };
-            format!("Whether people can use the cluster is not known{reason}.")
+            let reason = reason.map(|unknown| format!(" ({})", unknown.reason)).unwrap_or_default();
+            format!("The cluster's availability cannot be determined{reason}.")
         }
-        HealthLevel::Risk => format!("People can use the cluster.{unstable} {}.", describe_risks(status)),
+        HealthLevel::Risk => format!("The API is up{}.{unstable}", describe_risks(status)),
         HealthLevel::Degraded => {
-            let redundancy = describe_redundancy(status);
-            let unhealthy = list_unhealthy(status);
-            let unhealthy = if unhealthy.is_empty() { unhealthy } else { format!(" Not well: {unhealthy}.") };
-            let flapping = list_flapping(status);
-            format!("People can use the cluster.{unstable}{flapping}{redundancy}{unhealthy}")
+            format!("The API is up{}.{}{unstable}", describe_degradation(status), describe_redundancy(status))
         }
         HealthLevel::Outage => describe_outage(context, status),
     }
@@ -59,8 +53,11 @@ fn monitoring_gaps(status: &ClusterStatus) -> String {
     let gaps = [
         (!status.monitors(StackLayer::Etcd), " etcd is not monitored directly."),
         (!status.monitors(StackLayer::Apiserver), " The API servers are not monitored directly."),
-        (status.unknown.iter().any(hides_readiness), " NotReady is not monitored: defib may not list the nodes."),
-        (status.unknown.iter().any(is_too_large), " The nodes are not monitored: their list is too large."),
+        (
+            status.unknown.iter().any(hides_readiness),
+            " Node readiness is not monitored because defib is not allowed to list nodes.",
+        ),
+        (status.unknown.iter().any(is_too_large), " Nodes are not monitored because the node list is too large."),
     ];
     gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect()
 }
@@ -70,23 +67,23 @@ fn describe_redundancy(status: &ClusterStatus) -> String {
     let quorum_at_risk = status.findings.iter().any(|finding| finding.key.rule == "etcd-quorum-thin");
     let total = status.node_metrics.len();
     match level::working_apiserver_count(status) {
-        _ if quorum_at_risk => " The cluster fails if etcd loses one more member.".to_owned(),
+        _ if quorum_at_risk => " etcd has no failure tolerance.".to_owned(),
         _ if !status.present_findings().any(|finding| finding.class.is_failure())
             || level::has_unknown_apiserver(status) =>
         {
             String::new()
         }
         Some(1) if total > 1 => match status.route.ready.as_slice() {
-            [only] => format!(" Only the API server of {only} works: do not restart {only}."),
-            _ => " Only one API server works. If it fails, nobody can use the API.".to_owned(),
+            [only] => format!(" Only the API server on {only} is healthy, so do not restart {only}."),
+            _ => " Only one API server is healthy. If it fails, the API goes down.".to_owned(),
         },
         Some(remaining) if remaining > 1 => {
             let lost = level::failed_apiservers(status);
             let working: Vec<&str> =
                 status.node_metrics.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
-            format!(" {remaining} of {total} API servers work: do not restart {}.", working.join(" or "))
+            format!(" {remaining} of {total} API servers are healthy, so do not restart {}.", working.join(" or "))
         }
-        _ => " The cluster can bear fewer failures now.".to_owned(),
+        _ => " Failure tolerance is reduced.".to_owned(),
     }
 }
 
@@ -113,35 +110,51 @@ fn describe_outage(context: TextContext<'_>, status: &ClusterStatus) -> String {
         |rule| status.present_findings().filter(is_primary).any(|finding| is_explained_by(status, &finding.key, rule));
     let vip = context.cluster.endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
     let impact = match impact {
-        OutageImpact::NoAccess => "Nobody can use the API",
-        OutageImpact::VipUnreachable => &format!("The API cannot be reached at {vip}"),
-        OutageImpact::NoApiServer => "No API server serves",
-        OutageImpact::VipUnusable => &format!("The API cannot be used at {vip}"),
-        OutageImpact::NoWrites => "Nothing can be written",
-        OutageImpact::NodesNotReady => "Most nodes are NotReady, and their pods leave the Services",
-        OutageImpact::NoControllers => "Nothing is replaced or scaled",
-        OutageImpact::NoScheduling => "No new pod finds a node",
+        OutageImpact::NoAccess => "The Kubernetes API is unusable",
+        OutageImpact::VipUnreachable => &format!("The Kubernetes API is unreachable at {vip}"),
+        OutageImpact::NoApiServer => "The Kubernetes API is down",
+        OutageImpact::VipUnusable => &format!("API requests to {vip} are failing"),
+        OutageImpact::NoWrites => "API writes are failing",
+        OutageImpact::NodesNotReady => "Most nodes are NotReady",
+        OutageImpact::NoControllers => "Workloads are not being reconciled",
+        OutageImpact::NoScheduling => "New pods are not being scheduled",
     };
     match impacts.iter().find(|((_, reason), rule)| !reason.is_empty() && is_cause(rule)) {
-        Some(((_, reason), _)) => format!("{impact}: {reason}."),
+        Some(((_, reason), _)) => format!("{impact} because {reason}."),
         None => format!("{impact}."),
     }
 }
 
-/// Lists the degraded nodes and the cluster-wide degradations.
-fn list_unhealthy(status: &ClusterStatus) -> String {
-    let lost = status
+/// Returns a clause that names the unhealthy nodes, the cluster-wide degradations and the flapping nodes.
+fn describe_degradation(status: &ClusterStatus) -> String {
+    let degraded = status
         .present_findings()
         .filter(|finding| HealthLevel::from_rule(finding.key.rule) == Some(HealthLevel::Degraded));
-    let names = lost.map(|finding| match finding.key.subject.node() {
-        Some(node) => node.clone(),
-        None => finding_title(&[&finding.key]),
-    });
-    Vec::from_iter(names.collect::<BTreeSet<String>>()).join(", ")
+    let mut nodes = BTreeSet::new();
+    let mut titles = BTreeSet::new();
+    for finding in degraded {
+        match finding.key.subject.node() {
+            Some(node) => nodes.insert(node.as_str()),
+            None => titles.insert(finding_title(&[&finding.key])),
+        };
+    }
+    let unhealthy = describe_nodes(nodes, "unhealthy");
+    let flapping = describe_nodes(flapping_nodes(status), "flapping");
+    let problems: Vec<String> = unhealthy.into_iter().chain(titles).chain(flapping).collect();
+    if problems.is_empty() { String::new() } else { format!(", but {}", problems.join(" and ")) }
+}
+
+/// `cp1 is unhealthy`, or `cp1 and cp2 are unhealthy`. Returns `None` if there are no nodes.
+fn describe_nodes(nodes: BTreeSet<&str>, condition: &str) -> Option<String> {
+    let nodes = Vec::from_iter(nodes);
+    Some(match nodes.split_last()? {
+        (only, []) => format!("{only} is {condition}"),
+        (last, others) => format!("{} and {last} are {condition}", others.join(", ")),
+    })
 }
 
 /// Lists the nodes whose API servers are flapping and currently work.
-fn list_flapping(status: &ClusterStatus) -> String {
+fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
     let flapping =
         status.flapping_absent.iter().filter(|key| HealthLevel::from_rule(key.rule) == Some(HealthLevel::Degraded));
     let unhealthy: Vec<_> = status
@@ -150,20 +163,19 @@ fn list_flapping(status: &ClusterStatus) -> String {
         .map(|finding| &finding.key.subject)
         .collect();
     let flapping = flapping.filter(|key| !unhealthy.contains(&&key.subject));
-    let nodes: BTreeSet<&str> = flapping.filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    if nodes.is_empty() { String::new() } else { format!(" Unstable: {}.", Vec::from_iter(nodes).join(", ")) }
+    flapping.filter_map(|key| key.subject.node()).map(String::as_str).collect()
 }
 
-/// The first risk in a sentence, and the number of other risks.
+/// Returns a clause that names the first risk and counts the others.
 fn describe_risks(status: &ClusterStatus) -> String {
     let by_finding = |finding: &'_ Finding| (finding.key.rule, status.flapping_absent.contains(&finding.key));
     let risks = group_by_key(ranked_risks(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
     let Some(((_, recurs), keys)) = risks.first() else { return String::new() };
-    let first = format!("At risk: {}{}", if *recurs { "again and again, " } else { "" }, finding_title(keys));
+    let first = format!(", but {}{}", finding_title(keys), if *recurs { " (intermittent)" } else { "" });
     match risks.len() {
         1 => first,
-        2 => format!("{first}, and another risk"),
-        count => format!("{first}, and {} other risks", count - 1),
+        2 => format!("{first}, plus 1 other risk"),
+        count => format!("{first}, plus {} other risks", count - 1),
     }
 }
 

@@ -8,9 +8,10 @@ use super::activity::playbook_awaiting_recover;
 use crate::api::{HealthLevel, TextContext, blockers};
 
 /// The first step if the root cause began on most nodes at once.
-const SHARED_CAUSE_STEP: &str = "Look for what these nodes share before you restart one: a roll-out, a webhook, the load balancer, the network, their power.";
+const SHARED_CAUSE_STEP: &str = "Before you restart a node, look for a shared cause, such as a rollout, a webhook, \
+    the load balancer, the network or power.";
 /// The prefix of the first step if a repair only needs an operator's command or approval.
-pub const RECOVER_STEP_PREFIX: &str = "Let defib repair it.";
+pub const RECOVER_STEP_PREFIX: &str = "Let defib repair this.";
 /// The command suggested if defib cannot tell whether the API works.
 const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 
@@ -29,7 +30,7 @@ pub(super) fn build_next_steps(
             return Vec::new();
         }
         let with_node_prefix = |(template, step): (&str, String)| match node {
-            Some(node) if !other_problems.is_empty() && !template.contains("{node}") => format!("{node}: {step}"),
+            Some(node) if !other_problems.is_empty() && !template.contains("{node}") => format!("[{node}] {step}"),
             _ => step,
         };
         outstanding_steps(context, status, key).into_iter().map(with_node_prefix).collect()
@@ -49,8 +50,8 @@ pub(super) fn build_next_steps(
     let mut steps: Vec<String> = Vec::new();
     // Nobody should change anything before they know whether the cluster fails.
     if state == HealthLevel::Unknown {
-        let from_where = if status.self_isolated { "from another machine" } else { "for yourself" };
-        steps.push(format!("See {from_where} whether the API works: {READYZ_COMMAND}."));
+        let from_where = if status.self_isolated { " from another host" } else { " manually" };
+        steps.push(format!("Check{from_where} whether the API responds: {READYZ_COMMAND}."));
     }
     if let Some(node) = target_node
         && state != HealthLevel::Healthy
@@ -59,7 +60,7 @@ pub(super) fn build_next_steps(
     } else if let Some(step) = approval_step(status) {
         steps.push(step);
     } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover(context.mode, status) {
-        steps.push(repair_step(&playbook, "In any mode, it asks first: `defib recover`"));
+        steps.push(repair_step(&playbook, "Review and confirm the plan (works in any mode): `defib recover`"));
     }
     if status.shared_fault.is_some() && target_node.is_none() {
         steps.push(SHARED_CAUSE_STEP.to_owned());
@@ -76,9 +77,9 @@ pub(super) fn build_next_steps(
 fn wait_step(status: &ClusterStatus, node: &str) -> String {
     let is_announced = status.run.as_ref().is_some_and(|run| run.starts_at.is_some());
     if is_announced {
-        "Wait. Or prevent the repair: `defib pause --reason WHY`.".to_owned()
+        "Wait for the repair, or cancel it: `defib pause --reason WHY`.".to_owned()
     } else {
-        format!("Wait: defib is working on {node}.")
+        format!("Wait while defib repairs {node}.")
     }
 }
 
@@ -90,13 +91,13 @@ fn approval_step(status: &ClusterStatus) -> Option<String> {
     if !is_proven {
         return None;
     }
-    Some(repair_step(&proposal.playbook, &format!("It waits for you: `defib approve {}`", proposal.run)))
+    Some(repair_step(&proposal.playbook, &format!("Approve the repair: `defib approve {}`", proposal.run)))
 }
 
 /// Describes what a proven playbook does and how to start it. Only shipped playbooks are proven.
 fn repair_step(playbook: &str, instruction: &str) -> String {
-    let purpose = defib_config::playbook::builtin_summary(playbook).map(|purpose| format!(" Its plan: {purpose}"));
-    format!("{RECOVER_STEP_PREFIX}{} {instruction}. Or do it by hand.", purpose.unwrap_or_default())
+    let purpose = defib_config::playbook::builtin_summary(playbook).map(|purpose| format!(" Plan: {purpose}"));
+    format!("{RECOVER_STEP_PREFIX}{} {instruction}. Or repair it manually.", purpose.unwrap_or_default())
 }
 
 /// Returns the steps for an open finding, or none for a risk that is currently absent.

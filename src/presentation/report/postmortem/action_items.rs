@@ -27,18 +27,18 @@ impl<'a> PostmortemBuilder<'a> {
             let Some((first, _)) = group.first() else { continue };
             let nodes: Vec<&str> = group.iter().map(|(key, _)| node_name(key).unwrap_or("")).collect();
             let rows = group.iter().map(|(_, raised)| raised.seq).collect();
-            push_item(format!("Still wrong: {}", finding_title(first.rule, &nodes)), first, rows);
+            push_item(format!("Unresolved: {}", finding_title(first.rule, &nodes)), first, rows);
         }
         if let Some(root) = &self.root
             && let Some(key) = restore::parse_finding_key(&root.finding, &root.scope)
             && !unresolved.iter().any(|(open_key, _)| open_key.rule == key.rule)
         {
             let is_risk = diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class == Severity::Risk);
-            let prefix = if is_risk { "If nobody has yet, keep this from returning" } else { "If it returns" };
+            let prefix = if is_risk { "Prevent a recurrence, if not already done" } else { "If this happens again" };
             push_item(format!("{prefix}: {}", self.root_title(root)), &key, self.raising_rows(key.rule));
         }
         if self.last_record.has_state(IncidentState::Exhausted) {
-            let text = "defib has nothing more to try: `defib explain` shows which playbook waits for `defib ack`";
+            let text = "defib has exhausted its playbooks. Run `defib explain` to see which playbook needs `defib ack`";
             lines.push(statement(text.to_owned(), [self.first_last_seq[1]]));
         }
         lines.extend(self.harm_item());
@@ -48,7 +48,7 @@ impl<'a> PostmortemBuilder<'a> {
     /// Returns the item that asks for an acknowledgement, if an action made things worse.
     fn harm_item(&self) -> Option<ReportStatement> {
         let (row, harm) = self.history.harms.values().find(|(row, _)| row.at_ms >= self.began_ms)?;
-        let text = format!("defib does nothing more until a person has looked, then: `{}`", harm.ack_command);
+        let text = format!("defib has stopped acting. Check the cluster, then run `{}`", harm.ack_command);
         Some(statement(text, [row.seq]))
     }
 

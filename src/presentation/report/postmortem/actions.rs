@@ -57,7 +57,7 @@ impl IncidentRun<'_> {
     fn statements(&self, incident: &str) -> Vec<ReportStatement> {
         let (row, decision) = &self.run.decision;
         let prefix = match &decision.operator {
-            Some(by) => format!("{by} had defib run"),
+            Some(by) => format!("At the request of {by}, defib ran"),
             None => "defib ran".to_owned(),
         };
         let other_incident = match &decision.incident {
@@ -66,31 +66,31 @@ impl IncidentRun<'_> {
         };
         let checks = decision.passed_checks.len();
         let text = format!(
-            "{prefix} the playbook {} on {}{other_incident}, after all {checks} checks had passed",
+            "{prefix} playbook {} on {}{other_incident} (all {checks} safety checks passed)",
             self.playbook(),
             self.node()
         );
         let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..statement(text, [row.seq]) }];
         let nested = |text, row: &RecordStamp| ReportStatement { depth: 1, ..statement(text, [row.seq]) };
         for (row, step) in self.run.steps.iter().filter(|(_, step)| !step.is_evidence()) {
-            lines.push(nested(format!("{}: {}: {}", step.action, step.outcome, step.text), row));
+            lines.push(nested(format!("{} ({}); {}", step.action, step.outcome, step.text), row));
         }
         lines.push(match &self.run.result {
             Some((row, run)) => match run.outcome() {
-                Some(RunOutcome::Recovered) => nested(format!("It worked: {}", run.text), row),
-                Some(RunOutcome::PartiallyRecovered) => nested(format!("It helped, but not enough: {}", run.text), row),
+                Some(RunOutcome::Recovered) => nested(format!("Verified: {}", run.text), row),
+                Some(RunOutcome::PartiallyRecovered) => nested(format!("Partially fixed: {}", run.text), row),
                 Some(RunOutcome::Refused | RunOutcome::Withdrawn) => {
-                    nested(format!("It changed nothing: {}", run.text), row)
+                    nested(format!("No changes made: {}", run.text), row)
                 }
                 Some(RunOutcome::Interrupted) | None => {
-                    nested(format!("It is not known yet whether it helped ({}): {}", run.state, run.text), row)
+                    nested(format!("Result not known yet ({}): {}", run.state, run.text), row)
                 }
-                _ => nested(format!("It did not help ({}): {}", run.state, run.text), row),
+                _ => nested(format!("Did not fix the problem ({}): {}", run.state, run.text), row),
             },
-            None => nested("The journal does not say whether it helped".to_owned(), row),
+            None => nested("The journal has no result for this run".to_owned(), row),
         });
         if let Some((row, harm)) = &self.run.harm {
-            lines.push(nested(format!("Things got worse after it: {}", harm.text), row));
+            lines.push(nested(format!("The cluster got worse afterward: {}", harm.text), row));
         }
         lines
     }
@@ -112,9 +112,9 @@ pub(super) fn summary(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> Repo
     let mutating_runs = || runs.iter().filter(|run| run.mutating).enumerate();
     let last_success = mutating_runs().filter(|(_, run)| run.helped() == Some(true)).map(|(index, _)| index).last();
     let outcomes = [
-        (Some(true), "it worked", "each worked"),
-        (Some(false), "it did not help", "none of them helped"),
-        (None, "it is not known yet whether it helped", "it is not known yet whether they helped"),
+        (Some(true), "the run succeeded", "all runs succeeded"),
+        (Some(false), "the run did not fix the problem", "none of the runs fixed the problem"),
+        (None, "the result is not known yet", "the results are not known yet"),
     ];
     let mut clauses = Vec::new();
     let mut rows = Vec::new();
@@ -131,11 +131,11 @@ pub(super) fn summary(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> Repo
             format!("{playbook} on {}", nodes.join(", "))
         });
         let outcome = if matching.len() == 1 { singular } else { plural };
-        clauses.push(format!("{}, and {outcome}", Vec::from_iter(playbooks).join("; ")));
+        clauses.push(format!("{} ({outcome})", Vec::from_iter(playbooks).join("; ")));
         rows.extend(matching.iter().flat_map(|run| run.rows()));
     }
     if clauses.is_empty() {
-        return statement("defib changed nothing in the cluster".to_owned(), fallback_rows);
+        return statement("defib made no changes to the cluster".to_owned(), fallback_rows);
     }
     statement(format!("defib ran {}", clauses.join(". It also ran ")), rows)
 }
@@ -149,7 +149,7 @@ pub(super) fn run_statements(
     let mut lines: Vec<ReportStatement> =
         runs.iter().filter(|run| run.mutating).flat_map(|run| run.statements(incident)).collect();
     if lines.is_empty() {
-        lines.push(statement("defib changed nothing in the cluster".to_owned(), fallback_rows));
+        lines.push(statement("defib made no changes to the cluster".to_owned(), fallback_rows));
     }
     let mut nodes = BTreeSet::new();
     let mut rows = Vec::new();
@@ -163,7 +163,10 @@ pub(super) fn run_statements(
     }
     if !nodes.is_empty() {
         let nodes = Vec::from_iter(nodes).join(", ");
-        lines.push(statement(format!("defib saved the logs of {nodes}: `defib evidence {incident}` shows them"), rows));
+        lines.push(statement(
+            format!("defib saved logs from {nodes}. Run `defib evidence {incident}` to view them"),
+            rows,
+        ));
     }
     lines
 }
@@ -236,7 +239,7 @@ pub(super) fn blocked_statements(
             plans.iter().map(|(playbook, summary)| format!("{playbook} ({})", nodes(summary))).collect();
         let rows = plans.iter().flat_map(|(_, summary)| summary.rows.clone());
         statement(
-            format!("{}: blocked for {}, because {text}", labels.join(", "), format_duration(max_duration(plans))),
+            format!("{}: blocked for {} because {text}", labels.join(", "), format_duration(max_duration(plans))),
             rows,
         )
     });

@@ -49,10 +49,10 @@ impl PostmortemBuilder<'_> {
     }
 
     fn change_statement(&self, (seq, change): &ChangeRow, suspect: bool) -> ReportStatement {
-        let suspect = if suspect { "Suspect: " } else { "" };
+        let suspect = if suspect { "Possible trigger: " } else { "" };
         let is_imprecise = change.latest.0.saturating_sub(change.earliest.0) > MAX_UNCERTAINTY_MS;
         let since = if is_imprecise {
-            format!(" (at some time since {})", self.format_time(change.earliest.0))
+            format!(" (sometime after {})", self.format_time(change.earliest.0))
         } else {
             String::new()
         };
@@ -69,9 +69,9 @@ impl PostmortemBuilder<'_> {
         let (seq, first) = fault.most_relevant(&changes, |(_, change)| change)?;
         let others = match changes.len() - 1 {
             0 => String::new(),
-            count => format!(". \"The hour before\" has {}", pluralize(count as u64, "more suspect")),
+            count => format!(". \"Preceding hour\" lists {}", pluralize(count as u64, "more possible trigger")),
         };
-        let text = format!("Suspect, not proven: {}, {}{others}", first.text, fault.format_lead_time(first));
+        let text = format!("Possible trigger (unconfirmed): {}, {}{others}", first.text, fault.format_lead_time(first));
         Some(statement(text, [*seq]))
     }
 
@@ -83,8 +83,7 @@ impl PostmortemBuilder<'_> {
         let omitted: Vec<ChangeRow> = changes.drain(..changes.len().saturating_sub(MAX_LISTED_CHANGES)).collect();
         let mut lines = Vec::new();
         if !omitted.is_empty() {
-            let text =
-                format!("Left out here: {}. `defib history` has them", pluralize(omitted.len() as u64, "more change"));
+            let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more change"));
             lines.push(statement(text, omitted.iter().map(|(seq, _)| *seq)));
         }
         lines.extend(changes.iter().map(|row| self.change_statement(row, fault.is_suspect(&row.1))));

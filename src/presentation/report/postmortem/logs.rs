@@ -26,7 +26,7 @@ pub fn log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStat
     };
     let mut nodes: Vec<(LogRelevance, Vec<ReportStatement>)> = match read() {
         Ok(nodes) => nodes.into_iter().flatten().collect(),
-        Err(error) => return vec![uncited(format!("defib cannot read the lines that it kept: {error}."))],
+        Err(error) => return vec![uncited(format!("defib cannot read the saved logs: {error}."))],
     };
     if nodes.is_empty() {
         return Vec::new();
@@ -34,12 +34,12 @@ pub fn log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStat
     nodes.sort_by_key(|(relevance, _)| *relevance);
     let omission_note = match nodes.len().saturating_sub(MAX_QUOTED_NODES) {
         0 => String::new(),
-        more => format!(" The lines of {more} more nodes are left out here."),
+        more => format!(" Nodes not shown: {more}."),
     };
     let IncidentReport { incident, cluster, .. } = report;
     let footer = format!(
-        "Anybody on the network can send a line, so these prove nothing by themselves.{omission_note} All lines that were \
-         kept: `defib evidence {incident} --cluster {cluster} --full`."
+        "Log lines are not authenticated, so they are not proof on their own.{omission_note} To view all saved \
+         lines, run `defib evidence {incident} --cluster {cluster} --full`."
     );
     let mut statements: Vec<ReportStatement> =
         nodes.into_iter().take(MAX_QUOTED_NODES).flat_map(|(_, statements)| statements).collect();
@@ -75,8 +75,7 @@ fn node_statements(
     let mut lines = log.read_all().collect::<io::Result<Vec<LogLine>>>()?;
     let Some(last) = lines.last().cloned() else { return Ok(None) };
     let count = if lines.len() == 1 { "1 line".to_owned() } else { format!("{} lines", lines.len()) };
-    let head =
-        format!("{node}: defib kept {count}. The last came at {}.", format_timestamp(last.received_ms, began_ms));
+    let head = format!("{node}: {count} saved, the last received at {}.", format_timestamp(last.received_ms, began_ms));
     lines.retain(|line| relevance(line) < LogRelevance::Other && line.event_time_ms() >= began_ms - LOOKBACK_MS);
     lines.sort_by_cached_key(|line| (relevance(line), line.event_time_ms().abs_diff(began_ms)));
     // Repeated lines differ only in their numbers.

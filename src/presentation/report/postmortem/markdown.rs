@@ -8,7 +8,7 @@ use crate::report::status_screen::with_invocation;
 use crate::report::{COLUMNS, wrap};
 
 /// The heading of the section whose nested items are log lines.
-const LOG_HEADING: &str = "What the machines logged";
+const LOG_HEADING: &str = "Node logs";
 /// Hides a backtick from [`wrap`]. It is a private-use character, which the log receiver stores only as an escape.
 const BACKTICK_MASK: &str = "\u{e000}";
 
@@ -17,7 +17,7 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
     let IncidentReport { cluster, incident, worst_level: worst, began_ms, .. } = report;
     let date = wall_clock::format_date_time(*began_ms);
     let date = date.split('T').next().unwrap_or_default();
-    let mut lines = vec![format!("# {incident} of {cluster} on {date}: {worst}"), String::new()];
+    let mut lines = vec![format!("# Incident {incident} in {cluster} on {date}: {worst}"), String::new()];
     if report.simulated {
         lines.extend([SIMULATION_NOTICE.to_owned(), String::new()]);
     }
@@ -27,30 +27,29 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
     lines.extend(list(&report.summary, false));
     let sections: [(&str, &[ReportStatement]); _] = [
         ("Impact", &report.impact),
-        ("Cause", &report.cause),
-        ("What came of what", &report.chain),
-        ("The hour before", &report.preceding_changes),
+        ("Root cause", &report.cause),
+        ("Causal chain", &report.chain),
+        ("Preceding hour", &report.preceding_changes),
         ("Timeline (UTC)", &report.timeline),
         (LOG_HEADING, &report.node_logs),
-        ("What defib did", &report.actions_taken),
-        ("What defib would have run, if allowed in mode act", &report.would_have_run),
-        ("What a safety check or a pause blocked", &report.blocked_playbooks),
-        ("What this report does not know", &report.gaps),
-        ("What is left to do", &report.follow_ups),
+        ("Actions taken", &report.actions_taken),
+        ("Playbooks that would have run if allowed in act mode", &report.would_have_run),
+        ("Playbooks blocked by a safety check or a pause", &report.blocked_playbooks),
+        ("Gaps in the data", &report.gaps),
+        ("Action items", &report.follow_ups),
     ];
     for (heading, statements) in sections.into_iter().filter(|(_, statements)| !statements.is_empty()) {
         lines.extend([String::new(), format!("## {heading}"), String::new()]);
         lines.extend(list(statements, heading == LOG_HEADING));
     }
-    let footer = format!(
-        "Each number in brackets is a row of defib's journal. This shows row 7: `{invocation} history --row 7`."
-    );
+    let footer =
+        format!("Numbers in brackets are rows in defib's journal. To show row 7, run `{invocation} history --row 7`.");
     lines.extend([String::new(), "---".to_owned(), String::new()]);
     lines.extend(wrap(&footer, 0, COLUMNS));
     lines
 }
 
-/// `- 00:06:42 defib sees that … [#36]`. Continuation lines are indented.
+/// `- 00:06:42 defib detected that … [#36]`. Continuation lines are indented.
 fn bullet(statement: &ReportStatement, is_log: bool, began_ms: i64, invocation: &str) -> Vec<String> {
     let indent = 2 * statement.depth;
     let at = statement.at_ms.map_or_else(String::new, |ms| format!("{} ", format_timestamp(ms, began_ms)));

@@ -7,6 +7,7 @@ use defib_engine::time::UnixMs;
 use defib_journal::{RecordBody, RecordRow};
 
 use super::periods::{OutageSpan, StatePeriod};
+use super::wording::pluralize;
 use super::{LOOKBACK_MS, PostmortemBuilder, node_name, statement};
 use crate::api::{HealthLevel, ReportStatement, group_by_key};
 use crate::history::{JournalHistory, RaisedFinding};
@@ -42,10 +43,7 @@ impl PostmortemBuilder<'_> {
         lines.splice(..0, long_open);
         if lines.is_empty() {
             let last_seq = earlier.last().map_or(self.first_last_seq[0], |row| row.seq);
-            lines.push(statement(
-                "Nothing changed, as far as the journal says".to_owned(),
-                [last_seq, self.first_last_seq[0]],
-            ));
+            lines.push(statement("No changes were recorded".to_owned(), [last_seq, self.first_last_seq[0]]));
         }
         lines
     }
@@ -72,9 +70,9 @@ impl PostmortemBuilder<'_> {
                 |text: String| ReportStatement { at_ms: Some(row.at_ms), ..statement(text, [row.seq]) };
             match &row.body {
                 RecordBody::Start(start) => {
-                    lines.push(statement_at_row(format!("defib {} starts in mode {}", start.version, start.mode)))
+                    lines.push(statement_at_row(format!("defib {} started in {} mode", start.version, start.mode)))
                 }
-                RecordBody::Stop(stop) => lines.push(statement_at_row(format!("defib stops: {}", stop.text))),
+                RecordBody::Stop(stop) => lines.push(statement_at_row(format!("defib stopped: {}", stop.text))),
                 _ => timeline.row(row),
             }
             lines.extend(timeline.drain_settled(UnixMs(row.at_ms)).into_iter().map(to_statement));
@@ -98,30 +96,30 @@ impl PostmortemBuilder<'_> {
             ..statement(text, rows.iter().copied())
         };
         for outage in outages {
-            let again = if outage.count > 1 { ", the first of several" } else { "" };
-            let ended = if outage.count > 1 { "The last of these outages" } else { "The outage" };
+            let again = if outage.count > 1 { " (first of several)" } else { "" };
+            let ended = if outage.count > 1 { "Last outage" } else { "Outage" };
             let begins = periods.iter().find(|period| period.from_ms == outage.from_ms);
             if let Some(first) = begins {
                 lines.push(statement_at(
                     outage.from_ms,
-                    format!("✗ An outage begins{again}. {}", first.sentence),
+                    format!("✗ Outage started{again}. {}", first.sentence),
                     &first.rows,
                 ));
             }
             let over = periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
             if let Some(next) = over {
-                lines.push(statement_at(outage.until_ms, format!("✓ {ended} is over. {}", next.sentence), &next.rows));
+                lines.push(statement_at(outage.until_ms, format!("✓ {ended} ended. {}", next.sentence), &next.rows));
             }
         }
         if let Some(ended_ms) = self.ended_ms {
-            lines.push(statement_at(ended_ms, format!("{} is closed", self.input.incident), &self.first_last_seq[1..]));
+            lines.push(statement_at(ended_ms, format!("{} closed", self.input.incident), &self.first_last_seq[1..]));
         }
         lines.sort_by_key(|line| line.at_ms);
         if lines.len() > MAX_TIMELINE_LINES {
             let omitted: Vec<ReportStatement> =
                 lines.drain(MAX_TIMELINE_LINES / 2..lines.len() - MAX_TIMELINE_LINES / 2).collect();
             let rows = omitted.iter().flat_map(|line| line.rows.clone());
-            let text = format!("{} more lines are left out here: `defib history` has them", omitted.len());
+            let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more event"));
             lines.insert(
                 MAX_TIMELINE_LINES / 2,
                 ReportStatement { at_ms: omitted.first().and_then(|line| line.at_ms), ..statement(text, rows) },

@@ -75,7 +75,7 @@ pub(super) fn statements(
         let (at_ms, first) = opportunities.first()?;
         let nodes: BTreeSet<&str> = opportunities.iter().map(|(_, interval)| interval.blocker.node.as_str()).collect();
         let nodes = Vec::from_iter(nodes).join(", ");
-        let text = format!("{playbook} on {nodes} passed every safety check, but {}", first.blocker.text);
+        let text = format!("{playbook} on {nodes} passed all safety checks, but {}", first.blocker.text);
         Some(ReportStatement {
             at_ms: Some(*at_ms),
             ..statement(text, opportunities.iter().map(|(_, interval)| interval.seq))

@@ -44,7 +44,7 @@ impl ClusterStateJson {
             let widths: Vec<usize> = self.nodes.iter().map(|node| longest(node).unwrap_or(0)).collect();
             let pad = |(text, width): (String, &usize)| format!("{text:<0$} ", (MIN_COLUMN_WIDTH - 1).max(*width));
             let names: String = self.nodes.iter().cloned().zip(&widths).map(pad).collect();
-            header = Some(format!("WHERE      {}", names.trim_end()));
+            header = Some(format!("LAYER      {}", names.trim_end()));
             for layer in layers() {
                 let cells = self.nodes.iter().map(|node| self.cell(layer, node).to_string());
                 let cells: String = cells.zip(&widths).map(pad).collect();
@@ -67,7 +67,7 @@ impl ClusterStateJson {
         }
         let (healthy, vip) = match self.vip {
             Some(_) => (is_healthy(StackLayer::Vip, "cluster"), self.cell(StackLayer::Vip, "cluster").to_string()),
-            None => (true, "- none is configured".to_owned()),
+            None => (true, "- not configured".to_owned()),
         };
         rows.push((healthy, format!("{:<10} {vip}", StackLayer::Vip.name())));
         (header, rows)

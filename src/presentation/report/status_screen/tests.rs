@@ -265,7 +265,7 @@ fn names_vip_holder_if_known() {
 }
 
 #[test]
-fn cause_summary_shows_shortest_causal_path() {
+fn why_section_shows_shortest_causal_path() {
     let mut report = report(&["cp1", "cp2"]);
     let short = named("machine-memory-short", "cp1");
     let down = named("apiserver-down", "cp1");
@@ -279,9 +279,14 @@ fn cause_summary_shows_shortest_causal_path() {
         ..finding("apiserver-down", "cp1", "refused", &[short])
     });
     report.state.findings.push(finding("vip-lost", "cluster", "refused", &[down]));
-    let summary = report.state.cause_summary();
-    let expected = "cp1 is short of memory: 88 MiB are left → the API server of cp1 does not run";
-    assert_eq!((summary.as_deref(), report.state.findings[2].key == lost), (Some(expected), true));
+    let consequence = format!("→ {}", finding_title("apiserver-down", &["cp1"]));
+    let expected = [
+        vec!["cp1 is short of memory", "88 MiB are left", consequence.as_str()],
+        vec!["cp1 is short of memory", "88 MiB are left"],
+        vec!["cp1 is short of memory: 88 MiB are left"],
+    ];
+    assert_eq!(report.state.cause_forms(), expected);
+    assert_eq!(report.state.findings[2].key, lost);
 }
 
 #[test]
