@@ -15,6 +15,7 @@ mod render;
 mod response;
 mod runner;
 mod script;
+mod synonyms;
 mod workers;
 mod world;
 
@@ -64,14 +65,14 @@ fn run_script(
     clauses: &str,
     verbose: render::VerboseNames,
 ) -> Result<(ScenarioRunner, Vec<Vec<String>>), String> {
-    let mut inputs = script.inputs.iter();
+    let mut inputs = script.inputs.iter().map(|input| (input, synonyms::normalize(&input.command)));
     let at_line = |input: &script::ScenarioInput, error: String| format!("line {}: {error}", input.line);
-    let first = inputs.next().ok_or("there is no input line")?;
+    let (first, cluster) = inputs.next().ok_or("there is no input line")?;
     let mut runner =
-        ScenarioRunner::new(&format!("{}{clauses}", first.command), verbose).map_err(|error| at_line(first, error))?;
+        ScenarioRunner::new(&format!("{cluster}{clauses}"), verbose).map_err(|error| at_line(first, error))?;
     let mut output = vec![Vec::new()];
-    for input in inputs {
-        output.push(runner.execute_line(&input.command).map_err(|error| at_line(input, error))?);
+    for (input, command) in inputs {
+        output.push(runner.execute_line(&command).map_err(|error| at_line(input, error))?);
     }
     Ok((runner, output))
 }
