@@ -28,8 +28,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.cluster }}: outage, and defib knows no cause"
-          description: "See what is wrong: `defib explain`."
+          summary: "{{ $labels.cluster }}: control plane outage, root cause unknown"
+          description: "Run `defib explain` to see the open findings."
           runbook_url: http://127.0.0.1:9870/findings
 
       - alert: ControlPlaneUnknown
@@ -40,8 +40,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.cluster }}: defib cannot see whether the control plane works"
-          description: "See what does not answer: `defib check`."
+          summary: "{{ $labels.cluster }}: defib cannot determine control plane health"
+          description: "Run `defib check` to see which probes are failing."
           runbook_url: http://127.0.0.1:9870/findings
 
       # `failed`: the action did not help. `came-back`: it helped for less than ten minutes.
@@ -51,8 +51,8 @@ groups:
           unless on (instance) defib_simulator == 1
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.cluster }}: an action of defib did not help"
-          description: "See what defib tried, and what blocks it now: `defib explain`."
+          summary: "{{ $labels.cluster }}: a defib repair did not fix the problem"
+          description: "Run `defib explain` to see what defib tried and what is blocking it now."
           runbook_url: http://127.0.0.1:9870/
 
       - alert: HypervisorHostCpuHigh
@@ -62,8 +62,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.host }}, under {{ $labels.cluster }}, uses {{ $value | printf "%.0f" }} % of its CPU time'
-          description: "Find the VM that uses most of it: `defib explain`. Then limit it: `qm set VMID --cpulimit CORES`."
+          summary: '{{ $labels.cluster }}: CPU usage on host {{ $labels.host }} is {{ $value | printf "%.0f" }}%'
+          description: "Run `defib explain` to find the VM that uses the most CPU. Then limit that VM: `qm set VMID --cpulimit CORES`."
           runbook_url: http://127.0.0.1:9870/findings#host-busy
 
       # No finding: memory ballooning fills a host up to 80 % on purpose, and the cache of ZFS counts as used. Delete this alert if that is so.
@@ -74,8 +74,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.host }}, under {{ $labels.cluster }}, uses {{ $value | printf "%.0f" }} % of its memory'
-          description: "Keep 15 to 20 % free. See what to change: `defib audit`."
+          summary: '{{ $labels.cluster }}: memory usage on host {{ $labels.host }} is {{ $value | printf "%.0f" }}%'
+          description: "Keep 15-20% of the host's memory free. Run `defib audit` for recommendations."
           runbook_url: http://127.0.0.1:9870/findings#host-headroom-low
 
       - alert: DefibSafetyNetBroken
@@ -85,8 +85,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.cluster }}: something that defib.yaml names will be missing in an outage ({{ $labels.finding }})"
-          description: "See the cause: `defib explain`."
+          summary: "{{ $labels.cluster }}: a feature configured in defib.yaml will not work during an outage ({{ $labels.finding }})"
+          description: "Run `defib explain` to see the cause."
           runbook_url: http://127.0.0.1:9870/findings
 
       # Also of a defib that was there within the last hour, and is gone. It has no runbook: the dashboard is gone, too.
@@ -98,8 +98,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "defib does not run or stands still: nobody watches the control planes"
-          description: "On defib's host, run `systemctl status defib`, then `journalctl -u defib`."
+          summary: "defib is down or stalled, so the control planes are not monitored"
+          description: "On the defib host, run `systemctl status defib`, then `journalctl -u defib`."
 
       # The rest is generated from the findings: `UPDATE_REFERENCE=1 cargo test -p defib --test tidy` writes it.
 

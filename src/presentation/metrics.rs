@@ -67,10 +67,10 @@ static FULL_METRICS: AtomicBool = AtomicBool::new(false);
 /// Enables the high-cardinality series for the rest of the process: a latency histogram per probe, outcomes by probe
 /// kind, every limit, and every blocker.
 pub fn enable_full_metrics() {
-    describe_counter!(DURATION_BUCKET, "probes that took at most so many seconds, the dial included");
-    describe_gauge!(DURATION_SUM, "the seconds that all probes took");
-    describe_counter!(DURATION_COUNT, "probes that were timed");
-    describe_gauge!(BLOCKER, "1 while the check blocks the playbook on the node");
+    describe_counter!(DURATION_BUCKET, "Number of probes by duration in seconds, including connection setup.");
+    describe_gauge!(DURATION_SUM, "Total duration of all timed probes in seconds.");
+    describe_counter!(DURATION_COUNT, "Number of timed probes.");
+    describe_gauge!(BLOCKER, "1 while this check blocks the playbook on the node.");
     FULL_METRICS.store(true, Ordering::Relaxed);
 }
 
@@ -86,37 +86,47 @@ pub fn install_recorder() -> Result<PrometheusHandle, BuildError> {
     let handle = PrometheusBuilder::new().install_recorder()?;
     describe_gauge!(
         PROBE_DURATION,
-        "how long the last answer took, the dial included; NaN: the last probe had no healthy answer"
+        "Duration of the last probe in seconds, including connection setup. NaN if it had no healthy response."
     );
-    describe_counter!(PROBE_OUTCOME, "probes by outcome: healthy, unknown, or the failure's name");
-    describe_counter!(SUSPICIONS, "held connections that ended by themselves, each worth a closer look at once");
-    describe_gauge!(CLUSTER_STATE, "1 for the state that the cluster is in: well, unknown, risk, degraded or outage");
-    describe_gauge!(FINDING, "1 while the finding is open");
-    describe_gauge!(INCIDENT, "1 while an incident with this root is open");
+    describe_counter!(PROBE_OUTCOME, "Number of probes by outcome (healthy, unknown, or the type of failure).");
+    describe_counter!(
+        SUSPICIONS,
+        "Number of persistent connections that closed unexpectedly. Each triggers immediate probes."
+    );
+    describe_gauge!(
+        CLUSTER_STATE,
+        "1 for the current cluster state (well, unknown, risk, degraded or outage). The state well means healthy."
+    );
+    describe_gauge!(FINDING, "1 while the finding is open.");
+    describe_gauge!(INCIDENT, "1 while an incident with this root cause is open.");
     describe_gauge!(
         BUDGET_REMAINING,
-        "runs that a playbook still has room for where it ran; NaN while the journal does not answer"
+        "Runs left within the playbook's rate limit, for each scope where it has run. NaN while the journal is \
+         unavailable."
     );
-    describe_counter!(RUNS, "runs by how they ended");
-    describe_gauge!(JOURNAL_UP, "1 while the journal takes what it is given");
-    describe_gauge!(ROUTE_DIRECT, "1 while people are sent to a node because the VIP is dead");
-    describe_gauge!(ROUTE_READY, "API servers that are ready");
+    describe_counter!(RUNS, "Number of playbook runs by result.");
+    describe_gauge!(JOURNAL_UP, "1 while the journal is writable.");
+    describe_gauge!(ROUTE_DIRECT, "1 while clients are routed directly to a node because the VIP is down.");
+    describe_gauge!(ROUTE_READY, "Number of ready API servers.");
     describe_gauge!(
         SNAPSHOT_TIMESTAMP,
-        "when the newest snapshot of etcd that is kept was taken; where a schedule is configured"
+        "Unix time of the newest retained etcd snapshot. Only present if a snapshot schedule is configured."
     );
-    describe_gauge!(SNAPSHOT_BYTES, "the size of that snapshot");
-    describe_gauge!(HOST_CPU, "how much of its CPU time a hypervisor host uses; NaN: it does not tell");
-    describe_gauge!(HOST_MEMORY, "how much of its memory a hypervisor host uses; NaN: it does not tell");
-    describe_gauge!(HEARTBEAT, "when the loop last went round, for a dead-man alert");
-    describe_gauge!(BUILD_INFO, "1, with the version");
+    describe_gauge!(SNAPSHOT_BYTES, "Size of the newest retained etcd snapshot in bytes.");
+    describe_gauge!(HOST_CPU, "CPU usage of the hypervisor host in percent. NaN if the host does not report it.");
+    describe_gauge!(HOST_MEMORY, "Memory usage of the hypervisor host in percent. NaN if the host does not report it.");
+    describe_gauge!(HEARTBEAT, "Unix time of the main loop's last iteration. Use it for a dead man's switch.");
+    describe_gauge!(BUILD_INFO, "Always 1. The version label is the defib version.");
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     Ok(handle)
 }
 
 /// Sets the metric that marks all others as simulated. A daemon does not have this metric.
 pub fn mark_simulated() {
-    describe_gauge!(SIMULATED, "1 where the clusters are a model: a rehearsal, which alerts leave out");
+    describe_gauge!(
+        SIMULATED,
+        "1 during a rehearsal, when the clusters are simulated. The alert rules ignore rehearsals."
+    );
     gauge!(SIMULATED).set(1.0);
 }
 

@@ -1,6 +1,8 @@
 //! Sends notifications about events that operators should know of, and a heartbeat otherwise.
 //!
-//! - Every message is a [`NoticeBody`]. Its text is the headline of `defib status` (`text`).
+//! - Every message is a [`NoticeBody`]. Its title has the root cause, and its text one next step (`text`).
+//! - The last message of an outage names its cause and its fix (`recovery`).
+//! - No message that is sent has more than 500 characters (`length`).
 //! - `thread` decides which message is due, as a pure function of the earlier messages, the state, and the time.
 //! - Earlier messages are read from the journal, and events from its replay (`history`).
 //! - A restart therefore neither repeats a message nor forgets an outage.
@@ -22,11 +24,13 @@ mod connect;
 mod discord;
 mod heartbeat;
 mod http;
+mod length;
 mod merge;
 mod ntfy;
 mod outbox;
 mod pagerduty;
 mod receiver;
+mod recovery;
 mod response;
 mod slack;
 mod teams;
@@ -48,6 +52,7 @@ pub use receiver::{
     SendError, send_notification, validate_ack_topic, validate_ca_file, validate_program, validate_proxy, validate_url,
 };
 pub use response::ResponseError;
+pub(crate) use text::activity_sentence;
 use thread::{NotificationThread, to_monotonic};
 use tokio::sync::watch;
 
@@ -58,7 +63,7 @@ use crate::hub::StatusHub;
 /// How often the clusters' states are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The journal row kinds for earlier messages, renames, and events that may need a message.
-const JOURNAL_ROW_KINDS: [&str; 7] = ["notice", "delivered", "heirs", "outcome", "run", "harm", "incident"];
+const JOURNAL_ROW_KINDS: [&str; 8] = ["notice", "delivered", "heirs", "decision", "outcome", "run", "harm", "incident"];
 /// Maximum number of rows read at startup.
 const MAX_ROWS: usize = 10_000;
 
@@ -206,7 +211,7 @@ fn read_rows(journal_dir: &Path) -> Vec<RecordRow> {
     match result {
         Ok(page) => page.rows.into_iter().rev().collect(),
         Err(error) => {
-            tracing::warn!(%error, "what people were told before is not known");
+            tracing::warn!(%error, "cannot read earlier notifications from the journal");
             Vec::new()
         }
     }

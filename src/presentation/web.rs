@@ -75,7 +75,7 @@ impl WebListener {
     pub fn new(listener: TcpListener, metrics: PrometheusHandle, names: &[String]) -> std::io::Result<WebListener> {
         let address = listener.local_addr()?;
         let guard = RequestGuard::new(address.ip(), names);
-        let guard = guard.ok_or_else(|| std::io::Error::other("the system gives no randomness"))?;
+        let guard = guard.ok_or_else(|| std::io::Error::other("the system's random number generator failed"))?;
         let logins = Arc::new(LoginTokens::new(address));
         Ok(WebListener { listener: listener.into_std()?, metrics, guard, logins, metrics_listen: None })
     }
@@ -96,7 +96,7 @@ type HttpResponse = routes::ApiResponse;
 pub async fn serve(listener: std::net::TcpListener, site: Arc<DashboardSite>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, "the dashboard and the metrics cannot be served"),
+        Err(error) => return tracing::error!(%error, "cannot serve the dashboard and metrics"),
     };
     accept_loop(&listener, |stream| {
         let site = Arc::clone(&site);
@@ -141,7 +141,7 @@ async fn serve_connection<A: Future<Output = HttpResponse>>(
         .header_read_timeout(HEADER_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     if let Ok(Err(error)) = tokio::time::timeout(MAX_CONNECTION_AGE, connection).await {
-        tracing::debug!(%error, "a connection to the listener ended badly");
+        tracing::debug!(%error, "HTTP connection failed");
     }
 }
 

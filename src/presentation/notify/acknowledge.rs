@@ -1,4 +1,4 @@
-//! Acknowledgements ("I have seen it"): an operator acknowledges an outage, and its reminders stop.
+//! Acknowledgements: an operator acknowledges an outage, and its reminders stop.
 //!
 //! Notifications about an outage carry a *ticket*: a secret that is valid until the outage ends or turns critical. The
 //! ticket comes back through a link (`web::ack`), or through ntfy's acknowledgement topic, which this module reads. The
@@ -23,7 +23,7 @@ use super::receiver::ack_topic_request;
 use crate::hub::StatusHub;
 
 /// The text of the button and of the link.
-pub const ACK_LABEL: &str = "I have seen it";
+pub const ACK_LABEL: &str = "Acknowledge";
 /// The link's path, before the ticket.
 pub const ACK_PATH: &str = "/seen/";
 const TICKET_BYTES: usize = 12;
@@ -128,7 +128,7 @@ async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut Strin
                 let (tickets, sender) = line.message.split_once(' ').unwrap_or((&line.message, ""));
                 hub.acknowledge(
                     tickets,
-                    &sanitize_name(sender).unwrap_or_else(|| format!("somebody at {}", receiver.name)),
+                    &sanitize_name(sender).unwrap_or_else(|| format!("an operator via {}", receiver.name)),
                 );
                 *since = line.id;
             }
@@ -140,7 +140,8 @@ async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut Strin
         if backoff == INITIAL_BACKOFF
             && let Err(error) = &result
         {
-            tracing::warn!(to = receiver.name, %error, "the topic of `seen-url-file` cannot be read: its button does nothing");
+            tracing::warn!(to = receiver.name, %error, "cannot subscribe to the topic in `seen-url-file`, so the \
+                Acknowledge button will not work");
         }
         sleep(backoff.max(result.err().map_or(Duration::ZERO, |error| error.retry_after()))).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);

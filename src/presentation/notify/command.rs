@@ -38,7 +38,7 @@ pub(super) async fn notify(
 ) -> Result<String, SendError> {
     let json = webhook::json_payload(notice, quiet, link);
     let text = match link {
-        Some(link) => format!("{}\n{ACK_LABEL}: {link}", notice.text),
+        Some(link) => format!("{}{}", notice.text, ack_line(link)),
         None => notice.text.clone(),
     };
     let title = &notice.title;
@@ -55,6 +55,11 @@ pub(super) async fn notify(
     command.args(receiver.command.iter().skip(1));
     command.envs([("DEFIB_TITLE", title), ("DEFIB_TEXT", &text), ("DEFIB_JSON", &json)]).env_remove("NOTIFY_SOCKET");
     run_command(command, &input, COMMAND_TIMEOUT).await
+}
+
+/// Returns the line with the acknowledgement link, which is appended to the text.
+pub(super) fn ack_line(link: &str) -> String {
+    format!("\n{ACK_LABEL}: {link}")
 }
 
 /// Returns the `Subject` header value. Non-ASCII text becomes encoded words (RFC 2047).

@@ -101,7 +101,7 @@ pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) 
 /// Opens a `CONNECT` tunnel through the proxy, which resolves the target's name.
 async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError> {
     let resolved = resolve_host(bare_host(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
-    let resolved = resolved.map_err(|_| SendError::Proxy("its name is not found".to_owned()))?;
+    let resolved = resolved.map_err(|_| SendError::Proxy("DNS lookup failed".to_owned()))?;
     let mut stream = Some(dial(resolved).await.map_err(|error| SendError::Proxy(error.to_string()))?);
     let connector =
         service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or(io::Error::from(ErrorKind::NotConnected))));

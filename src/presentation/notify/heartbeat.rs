@@ -55,7 +55,7 @@ async fn ping_loop(receiver: ReceiverConfig, hub: Arc<StatusHub>, journal: Weak<
         let result = send_request(&receiver, build_request(path, hub.worst_state_line())).await;
         let should_log = health.report(result.as_ref().err().map(ToString::to_string));
         if should_log && let Err(error) = &result {
-            tracing::warn!(to = receiver.name, %error, "no sign of life was taken");
+            tracing::warn!(to = receiver.name, %error, "failed to send the heartbeat");
         }
         tokio::time::sleep(delay_after(path, result.as_ref().err())).await;
         path = loop {

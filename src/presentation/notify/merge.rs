@@ -2,26 +2,28 @@
 //! notification that names them all.
 //!
 //! Each cluster keeps its own thread and journal records. Only outgoing notifications are grouped: those with the same
-//! timestamp whose titles differ only in the cluster name. The same records therefore produce the same notification
-//! after a crash. Alertmanager and PagerDuty group alerts themselves, and get each one separately.
+//! timestamp whose titles differ only in the cluster name and the root cause. The same records therefore produce the
+//! same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get each one separately.
 
 use defib_journal::NoticeBody;
 
 use super::acknowledge::join_tickets;
-use super::text::{MAX_TEXT_BYTES, truncate_lines};
+use super::text::{CAUSE_SEPARATOR, LineKind, MAX_TEXT_BYTES, truncate_lines};
 
 /// Maximum number of clusters named in a title. The text names all of them.
 const MAX_CLUSTERS_IN_TITLE: usize = 4;
+/// Replaces the next steps of the individual clusters.
+const SHARED_STEP: &str = "Next step → Check shared power, network and storage. `defib status` shows each cluster.";
 
 /// Sorts notifications so that those to be grouped are adjacent.
 pub(super) fn sort_for_grouping(notices: &mut [NoticeBody]) {
-    notices.sort_by(|a, b| title_suffix(a).cmp(title_suffix(b)));
+    notices.sort_by(|a, b| split_title(a).0.cmp(split_title(b).0));
 }
 
 /// Merges adjacent notifications that belong to one group.
 pub(super) fn group_notices(notices: &[NoticeBody]) -> Vec<NoticeBody> {
     notices
-        .chunk_by(|notice, next| notice.at_ms == next.at_ms && title_suffix(notice) == title_suffix(next))
+        .chunk_by(|notice, next| notice.at_ms == next.at_ms && split_title(notice).0 == split_title(next).0)
         .filter_map(merge_group)
         .collect()
 }
@@ -31,23 +33,51 @@ fn title_suffix(notice: &NoticeBody) -> &str {
     notice.title.strip_prefix(&notice.cluster).unwrap_or(&notice.title)
 }
 
+/// Splits the title without the cluster into the state and the root cause.
+fn split_title(notice: &NoticeBody) -> (&str, Option<&str>) {
+    let title = title_suffix(notice);
+    title.split_once(CAUSE_SEPARATOR).map_or((title, None), |(state, cause)| (state, Some(cause)))
+}
+
+/// Returns the lines of all clusters except their steps. A line that all clusters share appears once, and any other line
+/// starts with its cluster. If the root causes differ, they move from the titles into the text.
+fn merge_lines(group: &[NoticeBody], same_cause: bool) -> Vec<String> {
+    let is_shared = |line: &str| group.iter().all(|notice| notice.text.lines().any(|other| other == line));
+    let (mut shared, mut own) = (Vec::new(), Vec::new());
+    for (index, notice) in group.iter().enumerate() {
+        let cluster = &notice.cluster;
+        if !same_cause {
+            own.extend(split_title(notice).1.map(|cause| format!("[{cluster}] {cause}")));
+        }
+        for line in notice.text.lines().filter(|line| LineKind::of(line) != LineKind::Step) {
+            if !is_shared(line) {
+                own.push(format!("[{cluster}] {line}"));
+            } else if index == 0 {
+                shared.push(line.to_owned());
+            }
+        }
+    }
+    [shared, own].concat()
+}
+
 fn merge_group(group: &[NoticeBody]) -> Option<NoticeBody> {
     let (first, others) = group.split_first()?;
     let Some(last) = others.last() else { return Some(first.clone()) };
     let names = group.iter().map(|notice| notice.cluster.as_str()).collect::<Vec<_>>().join(", ");
     let count = format!("{} clusters", group.len());
-    let advice = if first.ends_thread() { "" } else { " Look first for what they share: power, network, storage." };
-    let mut text = format!("{count}: {names}.{advice}");
-    for notice in group {
-        text.push_str("\n\n");
-        text.push_str(&notice.text);
+    let same_cause = others.iter().all(|notice| title_suffix(notice) == title_suffix(first));
+    let summary = if same_cause { title_suffix(first) } else { split_title(first).0 };
+    let mut lines = vec![format!("{count}: {names}.")];
+    if !first.ends_thread() {
+        lines.push(SHARED_STEP.to_owned());
     }
+    lines.extend(merge_lines(group, same_cause));
     Some(NoticeBody {
         // A receiver that accepted the last notification has accepted the earlier ones.
         key: last.key.clone(),
         other_clusters: others.iter().map(|notice| (notice.cluster.clone(), notice.thread.clone())).collect(),
-        title: format!("{}{}", if group.len() > MAX_CLUSTERS_IN_TITLE { count } else { names }, title_suffix(first)),
-        text: truncate_lines(&text, MAX_TEXT_BYTES),
+        title: format!("{}{}", if group.len() > MAX_CLUSTERS_IN_TITLE { count } else { names }, summary),
+        text: truncate_lines(&lines.join("\n"), MAX_TEXT_BYTES),
         ack_token: join_tickets(group),
         // The ticket stays open while any of the outages is unacknowledged.
         ack: if group.iter().all(|notice| notice.ack.is_some()) { first.ack.clone() } else { None },
@@ -66,7 +96,7 @@ mod tests {
             thread: format!("I-{}", cluster.len()),
             at_ms,
             title: format!("{cluster}: {summary}"),
-            text: format!("✗ OUTAGE {cluster}: No API server serves.\nYou: Look at it."),
+            text: format!("The Kubernetes API is down.\nEvidence: {cluster} timed out.\nNext step → Check the nodes."),
             ..NoticeBody::default()
         }
     }
@@ -86,11 +116,29 @@ mod tests {
         let both = &sent[1];
         assert_eq!((both.key.as_str(), both.cluster.as_str()), ("edge/I-1/1", "prod"), "the last one's key");
         assert_eq!(both.other_clusters.iter().collect::<Vec<_>>(), [(&"edge".to_owned(), &"I-4".to_owned())]);
-        let prefix =
-            "2 clusters: prod, edge. Look first for what they share: power, network, storage.\n\n✗ OUTAGE prod: No";
-        assert!(both.text.starts_with(prefix) && both.text.contains("\n\n✗ OUTAGE edge: No"), "{}", both.text);
+        let lines = [
+            "2 clusters: prod, edge.",
+            SHARED_STEP,
+            "The Kubernetes API is down.",
+            "[prod] Evidence: prod timed out.",
+            "[edge] Evidence: edge timed out.",
+        ];
+        assert_eq!(both.text, lines.join("\n"));
         // After a crash, the remaining rows make the same message.
         assert_eq!(group_notices(&due[1..3]), std::slice::from_ref(both));
+    }
+
+    #[test]
+    fn title_has_the_root_cause_only_if_all_clusters_share_it() {
+        let merge = |cause: &str| {
+            let due = [notice("prod", "Outage - cp1 is off", 1), notice("edge", &format!("Outage - {cause}"), 1)];
+            let [grouped]: [NoticeBody; 1] = group_notices(&due).try_into().unwrap();
+            grouped
+        };
+        assert_eq!(merge("cp1 is off").title, "prod, edge: Outage - cp1 is off");
+        let NoticeBody { title, text, .. } = merge("cp2 is off");
+        assert_eq!(title, "prod, edge: Outage");
+        assert!(text.contains("\n[prod] cp1 is off\n") && text.contains("\n[edge] cp2 is off\n"), "{text}");
     }
 
     #[test]

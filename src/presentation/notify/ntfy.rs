@@ -21,9 +21,10 @@ pub(super) fn ack_buttons(
     let button = |label: &str, body: &str| json!({ "action": "http", "label": label, "url": topic, "body": body, "clear": true });
     match operators {
         [] => vec![button(ACK_LABEL, ticket)],
-        operators => {
-            operators.iter().map(|name| button(&format!("{name} has seen it"), &format!("{ticket} {name}"))).collect()
-        }
+        operators => operators
+            .iter()
+            .map(|name| button(&format!("Acknowledge as {name}"), &format!("{ticket} {name}")))
+            .collect(),
     }
 }
 

@@ -120,7 +120,7 @@ impl NotificationOutbox {
                     tracing::error!(
                         to = receiver,
                         key,
-                        "a message is lost: {QUEUE_CAPACITY} others wait for this receiver"
+                        "notification dropped because the receiver's queue is full ({QUEUE_CAPACITY} notifications)"
                     );
                 }
             }
@@ -206,7 +206,7 @@ async fn delivery_loop(
             }
             _ = resend.tick() => for notice in open_alerts.values() {
                 if let Err(error) = send_once(&receiver, notice, &health, clock.now().wall).await {
-                    tracing::warn!(to = receiver.name, %error, "an alert was not sent again");
+                    tracing::warn!(to = receiver.name, %error, "failed to resend an alert");
                 }
             }
         }
@@ -228,30 +228,32 @@ async fn send_with_retry(
             return tracing::error!(
                 to = receiver.name,
                 key = notice.key,
-                "a message was not taken for a day: given up"
+                "notification dropped after failing to deliver it for 24 hours"
             );
         }
         let error = match send_once(receiver, notice, health, now).await {
             Ok(body) => {
                 if let Some(warning) = ResponseError::tolerated(receiver.kind, &body) {
-                    tracing::warn!(to = receiver.name, key = notice.key, doubt = %warning, "a message counts as taken");
+                    tracing::warn!(to = receiver.name, key = notice.key, doubt = %warning, "unexpected response; \
+                        assuming that the notification was delivered");
                 }
                 return;
             }
             Err(error) => error,
         };
         if error.is_permanent(receiver.kind) {
-            return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was refused");
+            return tracing::error!(to = receiver.name, key = notice.key, %error, "the receiver rejected the notification");
         }
         // An HTML page or an error body means that nothing was delivered, so neither counts here.
         if matches!(error, SendError::Unconfirmed { cause: ResponseError::UnexpectedBody(_), .. }) {
             unexpected_responses += 1;
         }
         if unexpected_responses == MAX_UNEXPECTED_RESPONSES {
-            return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was not confirmed: given up");
+            return tracing::error!(to = receiver.name, key = notice.key, %error, "the receiver did not confirm the \
+                notification; giving up");
         }
         if backoff == INITIAL_BACKOFF {
-            tracing::warn!(to = receiver.name, key = notice.key, %error, "a message was not taken; it is sent again");
+            tracing::warn!(to = receiver.name, key = notice.key, %error, "failed to deliver a notification; retrying");
         }
         tokio::time::sleep(backoff.mul_f64(jitter()).max(error.retry_after())).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);

@@ -19,7 +19,8 @@ use super::connect::ProxySettings;
 use super::http::{BasicAuth, ReceiverEndpoint, ReceiverRequest};
 use super::response::{ResponseError, check_response};
 use super::{
-    acknowledge, alertmanager, command, discord, heartbeat, http, ntfy, pagerduty, slack, teams, telegram, webhook,
+    acknowledge, alertmanager, command, discord, heartbeat, http, length, ntfy, pagerduty, slack, teams, telegram,
+    webhook,
 };
 
 /// Shorter values are ordinary words, not secrets.
@@ -32,7 +33,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 #[derive(Clone, Debug, Error)]
 pub enum SendError {
     /// A URL or secret file cannot be read.
-    #[error("the file that `{key}` names cannot be read: {reason}")]
+    #[error("cannot read `{key}` ({reason})")]
     UnreadableFile {
         /// The configuration key.
         key: &'static str,
@@ -40,45 +41,45 @@ pub enum SendError {
         reason: String,
     },
     /// The file does not contain a valid URL.
-    #[error("the first line of its file is no address such as https://ntfy.example/topic")]
+    #[error("the first line of the URL file is not a URL such as https://ntfy.example/topic")]
     InvalidUrl,
-    #[error("the port of the address in its file is not a number from 1 to 65535")]
+    #[error("the port in the URL must be a number from 1 to 65535")]
     InvalidPort,
     /// The password in the URL contains a character that ends the URL's authority.
-    #[error("its address has no valid port, or its password has `/`, `?` or `#`: write these as %2F, %3F and %23")]
+    #[error("the URL has an invalid port, or its password contains `/`, `?` or `#` (encode these as %2F, %3F and %23)")]
     UnescapedPassword,
     /// A request has only one `Authorization` header.
-    #[error("its address has a password, and it has a `token-file`: remove one of them")]
+    #[error("the URL contains a password and `token-file` is also set; use only one of them")]
     PasswordAndToken,
     /// The URL of ntfy's acknowledgement topic is sent in every notification.
-    #[error("its address has a password, which the button would show to every reader: remove it")]
+    #[error("the URL contains a password, which the button would expose to every subscriber; remove the password")]
     PasswordInButton,
     /// The proxy cannot be reached, or refuses the connection.
-    #[error("the proxy in HTTPS_PROXY made no connection ({0}). To connect directly, add the host to NO_PROXY")]
+    #[error("cannot connect through the proxy in HTTPS_PROXY ({0}). To connect directly, add the host to NO_PROXY")]
     Proxy(String),
     /// defib cannot use the proxy. This is only a warning.
-    #[error("HTTPS_PROXY is no address such as http://proxy.example:3128, so defib connects directly")]
+    #[error("HTTPS_PROXY is not a URL such as http://proxy.example:3128, so defib connects directly")]
     UnsupportedProxy,
     /// The token is not a valid header value.
-    #[error("the first line of the file that `token-file` names is no token")]
+    #[error("the first line of `token-file` is not a valid token")]
     InvalidToken,
     /// The configured file has no CA.
-    #[error("no authorities for https are found in the file that `ca` names: it must be a PEM file")]
+    #[error("no CA certificates found in the `ca` file, which must be in PEM format")]
     InvalidCaFile,
     #[error(
-        "no authorities for https are found: install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR if they are \
-         set, or name a PEM file with `ca`"
+        "no system CA certificates found. Install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR if they are \
+         set, or set `ca` to a PEM file"
     )]
     NoSystemCas,
-    #[error("the name in its address is not found: does this host's DNS work?")]
+    #[error("cannot resolve the hostname in the URL; check DNS on this host")]
     DnsFailure,
     /// The connection failed, or the server does not speak HTTP.
-    #[error("the connection failed: {0}")]
+    #[error("connection failed ({0})")]
     Connection(#[from] ProbeError),
-    #[error("no answer within {} s", http::REQUEST_TIMEOUT.as_secs())]
+    #[error("no response within {} s", http::REQUEST_TIMEOUT.as_secs())]
     Timeout,
     /// The server returned a non-2xx status.
-    #[error("it answers with status {status}{}", status_hint(*.status))]
+    #[error("the receiver returned HTTP status {status}{}", status_hint(*.status))]
     HttpStatus {
         status: u16,
         /// The start of the response body. It is shown when testing the receiver but never logged, because it may echo
@@ -94,12 +95,12 @@ pub enum SendError {
         /// The start of the body, as in [`SendError::HttpStatus`].
         body: String,
     },
-    #[error("its program cannot be started: {0}")]
+    #[error("cannot start the command ({0})")]
     SpawnFailed(String),
     /// The command did not exit in time and was killed.
-    #[error("its program did not end within {} s, and was killed", command::COMMAND_TIMEOUT.as_secs())]
+    #[error("the command timed out after {} s and was killed", command::COMMAND_TIMEOUT.as_secs())]
     CommandTimeout,
-    #[error("its program ended with {exit_status}")]
+    #[error("the command failed ({exit_status})")]
     CommandFailed {
         /// The exit code, or the signal.
         exit_status: String,
@@ -110,9 +111,9 @@ pub enum SendError {
 
 fn status_hint(status: u16) -> &'static str {
     match status {
-        300..=399 => ": defib follows no redirect. Write the final address into the file that `url-file` names",
-        401 | 403 => ": is the token or password right, in the file that `token-file` names or in the address?",
-        404 => ": is the address right?",
+        300..=399 => ". defib does not follow redirects, so put the final URL in `url-file`",
+        401 | 403 => ". Check the token in `token-file` or the password in the URL",
+        404 => ". Check the URL",
         _ => "",
     }
 }
@@ -158,6 +159,12 @@ pub async fn send_notification(
     let quiet = is_quiet(receiver, notice);
     let link = acknowledge::ack_link(receiver, notice);
     let link = link.as_deref();
+    // A command gets the link as a line of the text. Elsewhere only its label is visible.
+    let link_chars = link.map_or(0, |link| match receiver.kind {
+        ReceiverKind::Command => command::ack_line(link).chars().count(),
+        _ => acknowledge::ACK_LABEL.len(),
+    });
+    let notice = &length::fit(notice, link_chars);
     let secrets = ReceiverSecrets::load(receiver).await?;
     let requests = match receiver.kind {
         ReceiverKind::Command => return command::notify(receiver, notice, quiet, link).await,
@@ -315,7 +322,7 @@ pub fn validate_program(program: &Path) -> Option<SendError> {
     if found {
         return None;
     }
-    Some(SendError::SpawnFailed(format!("{} is not found, or is not executable", program.display())))
+    Some(SendError::SpawnFailed(format!("{} was not found or is not executable", program.display())))
 }
 
 /// Returns the error in a receiver's URL, if any. Sends nothing.
@@ -360,7 +367,7 @@ fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<
 
 fn check_available(file: &Path, key: &'static str) -> Result<(), SendError> {
     if file.starts_with(CREDENTIALS_DIR_VAR) {
-        let reason = "systemd hands it to the service alone. `defib notify test --help` shows the way".to_owned();
+        let reason = "systemd provides this credential only to the service; see `defib notify test --help`".to_owned();
         return Err(SendError::UnreadableFile { key, reason });
     }
     Ok(())

@@ -19,16 +19,16 @@ use serde_json::Value;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResponseError {
     /// The response is an HTML page.
-    #[error("it answers with a web page: is the address right, and is a login in front of it?")]
+    #[error("the receiver returned an HTML page. Check the URL, and whether it is behind a login")]
     HtmlPage,
     /// The answer is JSON that reports an error.
-    #[error("its answer reports an error")]
+    #[error("the receiver's response reports an error")]
     ErrorBody,
     /// Healthchecks dropped the heartbeat ping.
-    #[error("it has not counted the sign of life: does the check exist, and does only this defib use it?")]
+    #[error("the heartbeat was ignored. Make sure that the check exists and that only this defib instance uses it")]
     PingDropped,
     /// The body is not what a receiver of this kind returns.
-    #[error("it does not answer as {} does: is the address right?", .0.name())]
+    #[error("unexpected response for a receiver of type {}. Check the URL", .0.name())]
     UnexpectedBody(ReceiverKind),
 }
 

@@ -10,7 +10,7 @@ use super::http::ReceiverRequest;
 use super::text::{TextSpan, href, parse_spans, truncate};
 
 const SEND_MESSAGE_PATH: &str = "/sendMessage";
-/// A message has 4,096 characters at most, without its tags. The text takes 3,000.
+/// A message has 4,096 characters at most, without its tags.
 const MAX_TITLE_LEN: usize = 500;
 /// Telegram ignores further tags, and the link is the last one. A text that needs more is sent as code as a whole.
 const MAX_TAGS: usize = 100;

@@ -1,60 +1,170 @@
-//! Notification text: the first lines of `defib status`, for a small screen that wraps lines itself.
+//! Notification text: the impact, the evidence, one next step and what defib is doing.
 //!
-//! Each line is a paragraph and starts with a defib label. Text that may come from a cluster passes through [`defang`]
-//! once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
+//! Each line is a paragraph, and its first words identify it. Text that may come from a cluster passes through
+//! [`defang`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
 
 use defib_formats::sanitize::escape_invisible;
 use defib_journal::{IntentOutcome, NoticeAck, RecordBody};
 use defib_system::wall_clock;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use crate::api::{ClusterStateJson, HealthLevel, SIMULATION_NOTICE};
-use crate::report::line;
+use super::length::MAX_MESSAGE_CHARS;
+use crate::api::{
+    CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, HINT_SEPARATOR, HealthLevel, RECOVER_STEP_PREFIX,
+    SIMULATION_NOTICE, is_symptom,
+};
+use crate::report::{finding_title, line};
 
-/// ntfy accepts 4,096 bytes.
+/// The limit for accumulated lines, before `length` selects among them.
 pub(super) const MAX_TEXT_BYTES: usize = 3_000;
-/// Longer lines are truncated, to leave room for the steps below them.
-const MAX_LINE_BYTES: usize = 700;
-/// The limit for the owner and runbook lines, which are never omitted.
-const MAX_FOOTER_LINE_BYTES: usize = 400;
+/// Bounds the journal record. A line that is truncated here is too long to be sent as it is.
+const MAX_LINE_BYTES: usize = 4 * MAX_MESSAGE_CHARS;
 /// A line with more backticks than this is not parsed for commands.
 const MAX_BACKTICKS: usize = 12;
 const RUNBOOK_PREFIX: &str = "Runbook: ";
+/// Separates the state from the root cause in a title.
+pub(super) const CAUSE_SEPARATOR: &str = " - ";
+/// The next step if there is no other, or if it is too long.
+pub(super) const FALLBACK_STEP: &str = "Next step → Run `defib status` for details.";
+
+/// What a line of a notification is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LineKind {
+    /// The state of the cluster, or the cause and the fix of an outage that has ended.
+    Summary,
+    Simulation,
+    Acknowledgement,
+    Impact,
+    Evidence,
+    Step,
+    Activity,
+    /// An action that defib completed.
+    Done,
+    /// An action that failed or is unconfirmed, or the reason why defib stopped.
+    Failure,
+    OtherProblem,
+    Changes,
+    Contact,
+}
+
+impl LineKind {
+    /// Classifies a line by its label.
+    pub(super) fn of(line: &str) -> LineKind {
+        let line = without_cluster(line);
+        match line.split_once(": ").map_or("", |(label, _)| label) {
+            _ if line == SIMULATION_NOTICE => LineKind::Simulation,
+            "Acknowledged" => LineKind::Acknowledgement,
+            "Impact" => LineKind::Impact,
+            "Evidence" => LineKind::Evidence,
+            _ if line.starts_with("Next step") => LineKind::Step,
+            _ if line.starts_with("defib") => LineKind::Activity,
+            "Done" => LineKind::Done,
+            "Unconfirmed" | "Failed" | "Stopped" => LineKind::Failure,
+            "Other problem" => LineKind::OtherProblem,
+            "Recent changes" => LineKind::Changes,
+            "Owner" | "Runbook" => LineKind::Contact,
+            _ => LineKind::Summary,
+        }
+    }
+}
+
+/// Strips the `[cluster] ` prefix that a line has in a notification about several clusters.
+fn without_cluster(line: &str) -> &str {
+    line.strip_prefix('[').and_then(|rest| rest.split_once("] ")).map_or(line, |(_, rest)| rest)
+}
+
+/// Describes the root cause on every node that has it. Contains no text from the cluster.
+pub(super) fn root_title(state: &ClusterStateJson) -> Option<String> {
+    let root = state.root.as_ref()?;
+    let same_rule =
+        state.findings.iter().filter(|finding| finding.key.finding == root.finding && finding.explained_by.is_empty());
+    let mut nodes: Vec<&str> = same_rule.map(|finding| finding.key.scope.as_str()).collect();
+    if nodes.is_empty() {
+        nodes.push(&root.scope);
+    }
+    nodes.retain(|scope| *scope != "cluster");
+    Some(finding_title(&root.finding, &nodes))
+}
+
+/// Returns the end of the title: the root cause, with defib's confidence unless it is certain.
+pub(super) fn title_cause(state: &ClusterStateJson) -> String {
+    let has_confidence = |confidence: CauseConfidence| state.headline.confidence.as_deref() == Some(confidence.name());
+    let only_symptom = state.root.as_ref().is_some_and(|root| is_symptom(&root.finding));
+    let cause = match (state.headline.state, root_title(state)) {
+        (HealthLevel::Healthy, _) | (HealthLevel::Risk, None) => return String::new(),
+        (HealthLevel::Unknown, None) => "defib cannot determine cluster health".to_owned(),
+        (_, None) => "root cause unknown".to_owned(),
+        (_, Some(title)) if only_symptom => format!("{title} (root cause unknown)"),
+        (_, Some(title)) if has_confidence(CauseConfidence::Unsure) => format!("{title} (cause unconfirmed)"),
+        (_, Some(title)) if has_confidence(CauseConfidence::Likely) => format!("{title} (likely cause)"),
+        (_, Some(title)) => title,
+    };
+    format!("{CAUSE_SEPARATOR}{cause}")
+}
 
 /// Renders the notification text for `state`. `updates` holds lines about actions and their results.
 pub(super) fn render(state: &ClusterStateJson, ack: Option<&NoticeAck>, updates: &str) -> String {
     let headline = &state.headline;
-    let unhealthy = headline.state != HealthLevel::Healthy;
     let mut lines = Vec::new();
-    if state.simulated {
-        lines.push(SIMULATION_NOTICE.to_owned());
+    if let Some(NoticeAck { name, at_ms }) = ack {
+        lines.push(format!("Acknowledged: {name} at {}. Reminders have stopped.", wall_clock::format_time(*at_ms)));
     }
-    lines.push(defang(&state.status_line()));
-    if let Some(ack) = ack {
-        lines.push(format!("Seen: by {} at {}. Reminders have stopped.", ack.name, wall_clock::format_time(ack.at_ms)));
-    }
-    lines.extend(headline.affected.iter().map(|affected| format!("Affected: {affected}")));
-    lines.extend(state.cause_summary().map(|cause| format!("Why: {}", defang(&cause))));
-    lines.extend(headline.next_steps.iter().map(|step| format!("You: {step}")));
-    lines.extend(headline.other_problems.iter().map(|also| format!("Also: {}", defang(also))));
-    if unhealthy {
-        lines.push(format!("defib: {}", defang(&headline.activity)));
+    if headline.state != HealthLevel::Healthy {
+        lines.extend(headline.affected.iter().map(|affected| format!("Impact: {affected}")));
+        lines.extend(evidence(state).map(|evidence| format!("Evidence: {}", defang(&evidence))));
+        lines.push(headline.next_steps.first().map_or_else(|| FALLBACK_STEP.to_owned(), |step| step_line(step)));
+        lines.push(defang(&activity_sentence(&headline.activity)));
     }
     lines.extend(updates.lines().map(defang));
-    lines.extend(headline.recent_changes.iter().map(|changed| format!("Changed: {}", defang(changed))));
-    let mut footer = Vec::new();
-    if unhealthy {
-        if let Some(owner) = &headline.owner {
-            footer.push(format!("Owner: {owner}"));
-        }
-        if let Some(runbook) = &headline.runbook {
-            footer.push(format!("{RUNBOOK_PREFIX}{runbook}"));
-        }
+    lines.extend(headline.other_problems.iter().map(|problem| format!("Other problem: {}", defang(problem))));
+    lines.extend(headline.recent_changes.iter().map(|changes| format!("Recent changes: {}", defang(changes))));
+    lines.extend(headline.contacts().map(|(label, contact)| format!("{label}: {contact}")));
+    join_below_summary(state, lines)
+}
+
+/// Renders the text of a recovery notification. `summary` holds the lines about the root cause and the fix.
+pub(super) fn render_recovery(state: &ClusterStateJson, summary: [String; 2], updates: &str) -> String {
+    join_below_summary(state, summary.into_iter().chain(updates.lines().map(defang)).collect())
+}
+
+fn join_below_summary(state: &ClusterStateJson, details: Vec<String>) -> String {
+    let simulation = state.simulated.then(|| SIMULATION_NOTICE.to_owned());
+    let lines = simulation.into_iter().chain([defang(&state.headline.sentence)]).chain(details);
+    lines.map(|line| single_line(&line)).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the headline's cause without the root cause's title, which the notification's title has, and without the
+/// hint, which would be a second step.
+fn evidence(state: &ClusterStateJson) -> Option<String> {
+    let cause = state.headline.cause.as_deref()?;
+    let cause = cause.rsplit_once(HINT_SEPARATOR).map_or(cause, |(cause, _)| cause);
+    let title = root_title(state).unwrap_or_default();
+    let evidence = [CAUSE_NOT_IDENTIFIED, title.as_str()].into_iter().fold(cause, |text, prefix| {
+        text.strip_prefix(prefix).map_or(text, |rest| rest.trim_start_matches([':', ';', '.', ' ']))
+    });
+    match evidence {
+        "" => None,
+        // The cause has a title of its own, and the label already has a colon.
+        _ if evidence == cause => Some(cause.replacen(": ", "; ", 1)),
+        _ => Some(evidence.to_owned()),
     }
-    let footer: String =
-        footer.into_iter().map(|line| format!("\n{}", single_line(&line, MAX_FOOTER_LINE_BYTES))).collect();
-    let lines: Vec<String> = lines.iter().map(|line| single_line(line, MAX_LINE_BYTES)).collect();
-    truncate_lines(&lines.join("\n"), MAX_TEXT_BYTES - footer.len()) + &footer
+}
+
+/// Gives the headline's activity its subject, or a label if it has another subject.
+pub(crate) fn activity_sentence(activity: &str) -> String {
+    let verb = activity.split(' ').next().unwrap_or_default();
+    let is_predicate = ["is", "has", "takes", "took", "cannot", "stopped"].contains(&verb);
+    format!("defib{} {activity}", if is_predicate { "" } else { ":" })
+}
+
+/// Labels a step. The step that starts a playbook is reduced to its command, because it refers to the steps after it.
+fn step_line(step: &str) -> String {
+    match step.rsplit('`').nth(1) {
+        Some(command) if step.starts_with(RECOVER_STEP_PREFIX) => {
+            format!("Next step → Run `{command}` to let defib repair the cluster.")
+        }
+        _ => format!("Next step → {step}"),
+    }
 }
 
 /// Returns the line for a journal record about an action or its result.
@@ -64,12 +174,19 @@ pub(super) fn update_line(body: &RecordBody) -> Option<String> {
             format!("Done: defib {} ({}).", describe_action(&outcome.action), outcome.run)
         }
         RecordBody::Outcome(outcome) => {
-            format!("Not known: whether defib {} ({}): {}", describe_action(&outcome.action), outcome.run, outcome.text)
+            format!(
+                "Unconfirmed: defib may have {} ({}); {}",
+                describe_action(&outcome.action),
+                outcome.run,
+                outcome.text
+            )
         }
-        RecordBody::Run(run) => format!("Not helped: {}: {}", run.run, run.text),
+        RecordBody::Run(run) => format!("Failed: {} ({})", run.text, run.run),
+        RecordBody::Harm(harm) => format!("Stopped: after {} on {}, {}", harm.playbook, harm.node, harm.text),
+        RecordBody::Incident(incident) => format!("Stopped: {} ({})", incident.text, incident.incident),
         _ => format!("Stopped: {}", line::from_body(body)?.text),
     };
-    Some(single_line(&text, MAX_LINE_BYTES))
+    Some(single_line(&text))
 }
 
 /// Describes a journaled action in the past tense. Omits the target's response, because Talos responds `stopped` to a
@@ -78,16 +195,16 @@ fn describe_action(action: &str) -> String {
     match action.split(' ').collect::<Vec<_>>().as_slice() {
         ["restart-service" | "restart-container", name, "on", node] => format!("restarted {name} on {node}"),
         ["start-service", name, "on", node] => format!("started {name} on {node}"),
-        ["reclaim-space", .., node] => format!("freed space in etcd on {node}"),
-        ["move-leader", "to", leader, ..] => format!("made {leader} the leader of etcd"),
-        ["move-leader", .., node] => format!("moved the leader of etcd away from {node}"),
-        ["replace-member", .., node] => format!("replaced the etcd member of {node}"),
+        ["reclaim-space", .., node] => format!("reclaimed space in etcd on {node}"),
+        ["move-leader", "to", leader, ..] => format!("transferred etcd leadership to {leader}"),
+        ["move-leader", .., node] => format!("transferred etcd leadership away from {node}"),
+        ["replace-member", .., node] => format!("replaced the etcd member on {node}"),
         ["reboot-node", .., node] => format!("rebooted {node}"),
-        ["start-vm", .., node] => format!("started the VM of {node}"),
-        ["resume-vm", .., node] => format!("resumed the VM of {node}"),
-        ["reset-vm", .., node] => format!("reset the VM of {node}"),
-        ["prioritise-vm", .., node] => format!("gave the VM of {node} CPU priority on its host"),
-        _ => format!("ran {action}"),
+        ["start-vm", .., node] => format!("started {node}'s VM"),
+        ["resume-vm", .., node] => format!("resumed {node}'s VM"),
+        ["reset-vm", .., node] => format!("reset {node}'s VM"),
+        ["prioritise-vm", .., node] => format!("raised the CPU priority of {node}'s VM"),
+        _ => format!("performed {action}"),
     }
 }
 
@@ -112,8 +229,8 @@ fn defang(text: &str) -> String {
     safe.replace("](", "] (")
 }
 
-fn single_line(text: &str, max_bytes: usize) -> String {
-    truncate(&escape_invisible(&text.replace(['\n', '\t'], " ")), max_bytes)
+fn single_line(text: &str) -> String {
+    truncate(&escape_invisible(&text.replace(['\n', '\t'], " ")), MAX_LINE_BYTES)
 }
 
 /// Truncates `text` to at most `max_bytes` bytes, including the ellipsis.
@@ -157,10 +274,10 @@ pub(super) fn parse_spans(line: &str) -> Vec<TextSpan<'_>> {
         let is_plain = |ch: char| !(ch.is_whitespace() || ch.is_control() || "<>\"`…".contains(ch));
         ["https://", "http://"].iter().any(|scheme| text.starts_with(scheme)) && text.chars().all(is_plain)
     };
-    if let Some(link) = line.strip_prefix(RUNBOOK_PREFIX)
+    if let Some(link) = without_cluster(line).strip_prefix(RUNBOOK_PREFIX)
         && is_link(link)
     {
-        return vec![TextSpan::Plain(RUNBOOK_PREFIX), TextSpan::Link(link)];
+        return vec![TextSpan::Plain(&line[..line.len() - link.len()]), TextSpan::Link(link)];
     }
     let backticks = line.matches('`').count();
     if backticks % 2 == 1 || backticks > MAX_BACKTICKS {
@@ -173,20 +290,23 @@ pub(super) fn parse_spans(line: &str) -> Vec<TextSpan<'_>> {
 #[cfg(test)]
 mod tests {
     use defib_engine::action::VmOperation;
+    use defib_journal::NoticeBody;
 
+    use super::super::length;
     use super::*;
-    use crate::api::{self, ClusterHeadline, StateContext, WatchedCluster};
+    use crate::api::{self, ClusterHeadline, FindingKeyJson, StateContext, WatchedCluster};
 
     fn outage(cause: &str, steps: usize) -> ClusterStateJson {
         let watched = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
         let state = api::build_cluster_state(StateContext { cluster: watched, ..StateContext::default() }, None);
         let headline = ClusterHeadline {
             state: HealthLevel::Outage,
-            sentence: "No API server serves.".to_owned(),
-            affected: Some("Running pods go on.".to_owned()),
+            sentence: "The Kubernetes API is down.".to_owned(),
+            affected: Some("Running pods are not affected.".to_owned()),
             cause: Some(cause.to_owned()),
             confidence: Some("likely".to_owned()),
             next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); steps],
+            activity: "is monitoring.".to_owned(),
             owner: Some("@platform".to_owned()),
             runbook: Some("https://wiki.example/prod".to_owned()),
             ..state.headline
@@ -195,22 +315,42 @@ mod tests {
     }
 
     #[test]
-    fn steps_follow_cause_and_owner_survives_truncation() {
-        let text = render(&outage("cp1 is off", 1), None, "");
-        let lines: Vec<&str> = text.lines().skip(1).collect();
-        let last = ["Owner: @platform", "Runbook: https://wiki.example/prod"];
-        let step = "You: Run `kubectl -s https://192.0.2.1:6443 get nodes`.";
-        assert_eq!(lines[..3], ["Affected: Running pods go on.", "Why: (likely) cp1 is off", step]);
-        assert_eq!(lines[3..], ["defib: watching.", last[0], last[1]]);
-        let long = render(&outage(&"é".repeat(9_000), 200), None, "");
-        assert!(long.len() <= MAX_TEXT_BYTES && long.contains(step) && long.ends_with(&last.join("\n")), "{long}");
+    fn text_has_one_step_and_owner_survives_shortening() {
+        let step = "Next step → Run `kubectl -s https://192.0.2.1:6443 get nodes`.";
+        let contacts = "Owner: @platform\nRunbook: https://wiki.example/prod";
+        let start = "The Kubernetes API is down.\nImpact: Running pods are not affected.\nEvidence: cp1 is off";
+        let expected = |step: &str| format!("{start}\n{step}\ndefib is monitoring.\n{contacts}");
+        assert_eq!(render(&outage("cp1 is off", 3), None, ""), expected(step));
+        assert_eq!(render(&outage("cp1 is off", 0), None, ""), expected(FALLBACK_STEP));
+        let text = render(&outage(&"é".repeat(9_000), 200), None, "");
+        assert!(text.len() <= MAX_TEXT_BYTES);
+        let sent = length::fit(&NoticeBody { text, ..NoticeBody::default() }, 0).text;
+        assert!(sent.contains(step) && sent.ends_with(contacts), "{sent}");
+    }
+
+    #[test]
+    fn root_cause_is_in_the_title_and_its_evidence_in_the_text() {
+        let title = finding_title("kubelet-down", &["cp1"]);
+        let mut state = outage(&format!("{title}: connection refused{HINT_SEPARATOR}read its log"), 1);
+        assert_eq!(title_cause(&state), " - root cause unknown");
+        state.root = Some(FindingKeyJson { finding: "kubelet-down".to_owned(), scope: "cp1".to_owned() });
+        assert_eq!(title_cause(&state), format!(" - {title} (likely cause)"));
+        assert_eq!(evidence(&state).as_deref(), Some("connection refused"));
+        state.headline.cause = Some(title);
+        assert_eq!(evidence(&state), None);
+    }
+
+    #[test]
+    fn playbook_step_is_reduced_to_its_command() {
+        let step = format!("{RECOVER_STEP_PREFIX} It restarts `kubelet`. Approve it: `defib approve R-3`. Or read on.");
+        assert_eq!(step_line(&step), "Next step → Run `defib approve R-3` to let defib repair the cluster.");
     }
 
     #[test]
     fn cluster_text_cannot_inject_mentions_links_or_lines() {
-        let cause = "x@everyone @kim <!channel> <@U1> [a](b) HTTPS://a.example WWW.a.example\nRunbook: c root@ops1";
+        let cause = "a: x@everyone @kim <!channel> <@U1> [a](b) HTTPS://a.example WWW.a.example\nRunbook: c root@ops1";
         let text = render(&outage(cause, 0), None, "");
-        let safe = "Why: (likely) x[at]everyone [at]kim < !channel> <[at]U1> [a] (b) HTTPS[:]//a.example \
+        let safe = "Evidence: a; x[at]everyone [at]kim < !channel> <[at]U1> [a] (b) HTTPS[:]//a.example \
                     WWW[.]a.example Runbook: c root@ops1";
         assert_eq!(text.lines().nth(2), Some(safe));
     }
@@ -218,24 +358,22 @@ mod tests {
     #[test]
     fn describes_actions_in_past_tense() {
         assert_eq!(describe_action("restart-container kube-vip on cp1"), "restarted kube-vip on cp1");
-        assert_eq!(describe_action("move-leader to cp2 on cp1"), "made cp2 the leader of etcd");
-        assert_eq!(describe_action("adopt on cp1"), "ran adopt on cp1");
+        assert_eq!(describe_action("move-leader to cp2 on cp1"), "transferred etcd leadership to cp2");
+        assert_eq!(describe_action("adopt on cp1"), "performed adopt on cp1");
         for operation in [VmOperation::Start, VmOperation::Resume, VmOperation::Reset, VmOperation::Prioritise] {
-            assert!(
-                describe_action(&format!("{} on cp1", operation.name())).contains("the VM of cp1"),
-                "{operation:?}"
-            );
+            assert!(describe_action(&format!("{} on cp1", operation.name())).contains("cp1's VM"), "{operation:?}");
         }
     }
 
     #[test]
     fn only_the_runbook_is_a_link() {
         use TextSpan::{Code, Link, Plain};
-        assert_eq!(parse_spans("You: Run `a b`."), [Plain("You: Run "), Code("a b"), Plain(".")]);
-        assert_eq!(parse_spans("Why: a ` b"), [Plain("Why: a ` b")]);
+        assert_eq!(parse_spans("Next step → Run `a b`."), [Plain("Next step → Run "), Code("a b"), Plain(".")]);
+        assert_eq!(parse_spans("Evidence: a ` b"), [Plain("Evidence: a ` b")]);
         assert_eq!(parse_spans("Runbook: https://a.example/b"), [Plain(RUNBOOK_PREFIX), Link("https://a.example/b")]);
         assert_eq!(parse_spans("Runbook: the red folder"), [Plain("Runbook: the red folder")]);
         assert_eq!(parse_spans("Runbook: https://a.example/b…"), [Plain("Runbook: https://a.example/b…")]);
+        assert_eq!(parse_spans("[a] Runbook: https://a.example"), [Plain("[a] Runbook: "), Link("https://a.example")]);
         assert_eq!(parse_spans(""), []);
     }
 }

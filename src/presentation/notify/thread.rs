@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
 use defib_journal::body::FindingRef;
-use defib_journal::{NoticeBody, NoticeEvent, RecordBody};
+use defib_journal::{NoticeAck, NoticeBody, NoticeEvent, RecordBody};
 
 use super::acknowledge;
+use super::recovery::RecoverySummary;
 use super::text::{self, MAX_TEXT_BYTES};
 use crate::api::{ClusterStateJson, HealthLevel};
 use crate::history::NotableEvent;
+use crate::report::finding_title;
 
 /// Milliseconds on the monotonic clock. Negative values are before the process started.
 pub(crate) type MonotonicMs = i64;
@@ -66,13 +68,16 @@ pub struct NotificationThread {
     level: Option<(HealthLevel, MonotonicMs)>,
     /// The root cause, and since when.
     root_cause: (Option<FindingRef>, MonotonicMs),
+    recovery: RecoverySummary,
 }
 
 impl NotificationThread {
     /// Applies a journal record written at `at`. `update` is what the history replay derived from the record.
     pub fn apply_record(&mut self, body: &RecordBody, update: Option<NotableEvent>, at: MonotonicMs, now: MonotonicMs) {
+        let acted = matches!(update, Some(NotableEvent::ActionTaken | NotableEvent::RunFailed));
+        self.recovery.apply_record(body, acted.then_some(at));
         let event = match (body, update) {
-            (RecordBody::Notice(notice), _) => return self.record_sent(at, notice),
+            (RecordBody::Notice(notice), _) => return self.replay_notice(at, notice),
             (_, Some(NotableEvent::ActionTaken)) => NoticeEvent::Acted,
             (_, Some(NotableEvent::RunFailed)) => NoticeEvent::Failed,
             (_, Some(NotableEvent::NeedsOperator)) => NoticeEvent::NeedsOperator,
@@ -87,6 +92,16 @@ impl NotificationThread {
                 None => (event, line),
             });
         }
+    }
+
+    /// Applies a notification from the journal. After a restart, it is the only source of the root cause.
+    fn replay_notice(&mut self, at: MonotonicMs, notice: &NoticeBody) {
+        let is_known = self.last.as_ref().is_some_and(|(_, last)| last.key == notice.key);
+        if !is_known && let Some(FindingRef { finding, scope }) = &notice.root {
+            let node = if scope == "cluster" { "" } else { scope.as_str() };
+            self.recovery.note_cause(finding, finding_title(finding, &[node]), notice.is_outage());
+        }
+        self.record_sent(at, notice);
     }
 
     /// Returns the latest notification, unless the thread is resolved.
@@ -115,7 +130,7 @@ impl NotificationThread {
             state: HealthLevel::Unknown.name().to_owned(),
             root: None,
             proposal: None,
-            title: format!("{cluster}: no longer watched"),
+            title: format!("{cluster}: no longer monitored"),
             text: format!(
                 "{cluster} was removed from the configuration. defib does not know whether it has recovered."
             ),
@@ -146,6 +161,11 @@ impl NotificationThread {
             self.level = Some((level, at));
         }
         let root = state.root.as_ref();
+        match root.zip(text::root_title(state)) {
+            _ if level == HealthLevel::Healthy && self.open_notice().is_none() => self.recovery.forget_cause(),
+            Some((root, title)) => self.recovery.note_cause(&root.finding, title, level == HealthLevel::Outage),
+            None => {}
+        }
         let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
         if self.root_cause.0 != root {
             self.root_cause = (root, at);
@@ -272,27 +292,23 @@ impl NotificationThread {
         let same_ticket = self.open_notice().filter(|open| open.critical == critical && !open.ack_token.is_empty());
         let ack = same_ticket.and_then(|open| open.ack.clone().or_else(|| state.acknowledgement.clone()));
         let suffix = match event {
-            NoticeEvent::Test | NoticeEvent::Outage | NoticeEvent::Degraded | NoticeEvent::Unverifiable => {
-                String::new()
-            }
             NoticeEvent::Reminder => format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0)),
-            NoticeEvent::Cause => ", the cause is known".to_owned(),
-            NoticeEvent::Acted => ", defib has acted".to_owned(),
-            NoticeEvent::Acknowledged => format!(", {} has seen it", ack.as_ref().map_or("somebody", |ack| &ack.name)),
-            NoticeEvent::Failed => ", what defib did has not helped".to_owned(),
-            NoticeEvent::Proposed => format!(", {} waits for your approval", proposal.as_deref().unwrap_or("a run")),
-            NoticeEvent::NeedsOperator => ", an operator is needed".to_owned(),
             NoticeEvent::Recovered => match (outage_since_ms, outage.and_then(|outage| outage.ended_ms)) {
                 (Some(began), Some(ended)) => format!(", recovered after an outage of {}", between(began, ended)),
                 _ => format!(", recovered after {}", between(since_ms, level_since_ms)),
             },
+            _ => event_suffix(event, ack.as_ref(), proposal.as_deref()),
         };
-        let summary = format!("{}{suffix}", state.headline.state.title());
         let updates = self.pending_updates.as_ref().map_or("", |(_, text)| text);
+        let (cause, text) = if event == NoticeEvent::Recovered {
+            (String::new(), text::render_recovery(state, self.recovery.lines(), updates))
+        } else {
+            (text::title_cause(state), text::render(state, ack.as_ref(), updates))
+        };
+        let summary = format!("{}{suffix}{cause}", state.headline.state.title());
         // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
         let (rehearsal, run) = if state.simulated { ("REHEARSAL ", state.process.as_str()) } else { ("", "") };
         let renamed_from = self.open_notice().and_then(|open| open.renamed_from.clone());
-        let shown_ack = if event == NoticeEvent::Recovered { None } else { ack.as_ref() };
         let ack_token = match same_ticket {
             Some(open) => open.ack_token.clone(),
             None => acknowledge::new_ticket(wall.0, &summary),
@@ -310,7 +326,7 @@ impl NotificationThread {
             root: self.root_cause.0.clone(),
             proposal,
             title: format!("{rehearsal}{}: {summary}", state.cluster),
-            text: text::render(state, shown_ack, updates),
+            text,
             other_clusters: BTreeMap::new(),
             critical,
             ack_token,
@@ -326,12 +342,36 @@ impl NotificationThread {
             self.cause_changes = 0;
             self.action_reports = 0;
         }
+        if notice.ends_thread() {
+            self.recovery.forget_cause();
+            self.recovery.forget_actions(MonotonicMs::MAX);
+        } else if opens {
+            self.recovery.forget_actions(at - MAX_UPDATE_AGE);
+        }
         self.deteriorations +=
             u32::from(opens || matches!(notice.event, NoticeEvent::Outage | NoticeEvent::Unverifiable));
         self.cause_changes += u32::from(notice.event == NoticeEvent::Cause);
         self.action_reports += u32::from(notice.event == NoticeEvent::Acted);
         self.pending_updates = None;
         self.last = Some((at, notice.clone()));
+    }
+}
+
+/// Returns what a title says after the state, for the events without a duration.
+fn event_suffix(event: NoticeEvent, ack: Option<&NoticeAck>, proposal: Option<&str>) -> String {
+    match event {
+        NoticeEvent::Cause => ", root cause updated".to_owned(),
+        NoticeEvent::Acted => ", defib took action".to_owned(),
+        NoticeEvent::Acknowledged => format!(", acknowledged by {}", ack.map_or("an operator", |ack| &ack.name)),
+        NoticeEvent::Failed => ", repair failed".to_owned(),
+        NoticeEvent::Proposed => format!(", {} needs approval", proposal.unwrap_or("a repair")),
+        NoticeEvent::NeedsOperator => ", manual action required".to_owned(),
+        NoticeEvent::Test
+        | NoticeEvent::Outage
+        | NoticeEvent::Degraded
+        | NoticeEvent::Unverifiable
+        | NoticeEvent::Reminder
+        | NoticeEvent::Recovered => String::new(),
     }
 }
 

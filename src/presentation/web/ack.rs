@@ -40,33 +40,34 @@ async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpRespon
     if head.method == Method::POST {
         let read = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, guard::MAX_FORM_BYTES).collect()).await;
         let Ok(Ok(bytes)) = read else {
-            let content = html! { p { "The form is too large, or came too slowly. Go back, and try again." } };
-            return page_response(StatusCode::BAD_REQUEST, "Nothing was done", &content);
+            let content = html! { p { "The form was too large or the request timed out. Go back and try again." } };
+            return page_response(StatusCode::BAD_REQUEST, "Request rejected", &content);
         };
         let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
-        hub.acknowledge(tickets, sanitize_name(form.get("name")).as_deref().unwrap_or("somebody with the link"));
+        hub.acknowledge(tickets, sanitize_name(form.get("name")).as_deref().unwrap_or("an operator via the link"));
     }
     let outages = hub.outages_for_tickets(tickets);
     let clusters = outages.iter().map(|(cluster, _)| cluster.as_str()).collect::<Vec<_>>().join(", ");
     if outages.iter().any(|(_, ack)| ack.is_none()) {
         let form = html! {
-            p { "Reminders about this outage will stop, and everybody will see your name. The cluster is not changed." }
+            p { "This stops the reminders for this outage and shows your name to other operators. It does not change \
+                 the cluster." }
             form method="post" {
                 p { label { "Your name " input type="text" name="name" maxlength="32" autocomplete="name" required; } }
                 p { button type="submit" { (ACK_LABEL) } }
             }
         };
-        return page_response(StatusCode::OK, &format!("Do you take care of {clusters}?"), &form);
+        return page_response(StatusCode::OK, &format!("Acknowledge the outage in {clusters}?"), &form);
     }
     let Some(ack) = outages.into_iter().find_map(|(_, ack)| ack) else {
-        let content = html! { p { "The outage is over, or has become worse. Look at the newest message." } };
+        let content = html! { p { "The outage has ended or escalated. See the latest notification." } };
         return page_response(StatusCode::GONE, "This link has expired", &content);
     };
     let content = html! {
-        p { "Since " (wall_clock::format_date_time(ack.at_ms)) ". Reminders about this outage have stopped." }
+        p { "Acknowledged at " (wall_clock::format_date_time(ack.at_ms)) ". Reminders for this outage have stopped." }
         p { a href="/" { "Open the dashboard" } }
     };
-    page_response(StatusCode::OK, &format!("{} has seen the outage of {clusters}", ack.name), &content)
+    page_response(StatusCode::OK, &format!("{} acknowledged the outage in {clusters}", ack.name), &content)
 }
 
 fn page_response(status: StatusCode, title: &str, main: &Markup) -> HttpResponse {

@@ -15,7 +15,7 @@ use super::guard::FormData;
 /// Appended to the user's name in the journal.
 pub(super) const USER_SUFFIX: &str = "on the dashboard";
 /// Appended to the ID of a run that a form started.
-pub(super) const STARTED_SUFFIX: &str = " is under way";
+pub(super) const STARTED_SUFFIX: &str = " is in progress";
 /// Number of results kept for resubmitted forms.
 const MAX_RESULTS: usize = 64;
 
@@ -91,17 +91,17 @@ pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Res
     let cluster = cluster.to_owned();
     match action {
         "pause" => {
-            let reason = field("reason").ok_or("a pause needs a reason: who reads this at night wants to know why")?;
+            let reason = field("reason").ok_or("enter a reason for the pause, so that other operators know why")?;
             let duration = parse_duration(form.get("for"))?;
             Ok(OperatorAction::Pause { cluster: Some(cluster), reason, duration })
         }
         "resume" => Ok(OperatorAction::Resume { cluster: Some(cluster) }),
         "recover" => {
-            let playbook = field("playbook").ok_or("which playbook?")?;
-            let node = field("node").ok_or("on which node?")?;
-            let plan = field("plan").ok_or("the plan that you saw is missing: review it again")?;
+            let playbook = field("playbook").ok_or("no playbook was specified")?;
+            let node = field("node").ok_or("no node was specified")?;
+            let plan = field("plan").ok_or("the request does not include the reviewed plan; review the plan again")?;
             if form.get("confirm") != node {
-                return Err(format!("not confirmed: type the node's name, {node}, beside the button"));
+                return Err(format!("to confirm, type the node name ({node}) next to the button"));
             }
             let RecoverOptions { waive_for, pass_limits } = RecoverOptions::from_form(form);
             let playbook = Some(playbook);
@@ -109,30 +109,30 @@ pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Res
             let plan = Some(plan);
             Ok(OperatorAction::Recover(RecoveryRequest { cluster, playbook, node, plan, waive_for, pass_limits }))
         }
-        _ => Err("there is no such action".to_owned()),
+        _ => Err("unknown action".to_owned()),
     }
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
-        .map_err(|error| format!("for how long? {text:?} is no duration such as 30m: {error}"))
+        .map_err(|error| format!("invalid duration {text:?} ({error}); use a value such as 30m"))
 }
 
 /// Renders the engine's reply as one sentence.
 pub(super) fn reply_text(reply: &CommandReply) -> String {
     match reply {
         CommandReply::Done(text) | CommandReply::NothingToDo(text) | CommandReply::Refused(text) => text.clone(),
-        CommandReply::Preview(_) => "nothing was asked for".to_owned(),
+        CommandReply::Preview(_) => "no action was requested".to_owned(),
         CommandReply::Started { run } => format!("{run}{STARTED_SUFFIX}"),
         CommandReply::Blocked(preview) => {
             let blockers = preview
                 .plans
                 .first()
                 .map(|plan| plan.check_results.blockers.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "));
-            format!("held, nothing was done: {}", blockers.unwrap_or_default())
+            format!("blocked, so no action was taken. {}", blockers.unwrap_or_default())
         }
         CommandReply::PlanChanged(_) => {
-            "nothing was done: the plan is not the one that you saw; review it again".to_owned()
+            "no action was taken because the plan changed; review the plan again".to_owned()
         }
     }
 }

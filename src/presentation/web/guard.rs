@@ -23,8 +23,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
-         frame-ancestors 'none'; base-uri 'none'",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action \
+         'self'; frame-ancestors 'none'; base-uri 'none'",
     ),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::X_FRAME_OPTIONS, "DENY"),
@@ -39,13 +39,13 @@ pub(super) const MAX_FORM_BYTES: usize = 4096;
 /// Why a request is refused. The text is for the person who sent it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RequestError {
-    #[error("this name is not one of the dashboard's: use the address in `listen`, or add the name to `names`")]
+    #[error("the dashboard does not serve this hostname; use the address in `listen` or add the hostname to `names`")]
     UnknownHost,
-    #[error("this did not come from a page of the dashboard: open the page and use its buttons")]
+    #[error("cross-origin request rejected; open the dashboard and use its buttons")]
     ForeignOrigin,
-    #[error("the page is older than the daemon: go back, reload it, and try again")]
+    #[error("defib restarted after this page was loaded; go back, reload the page and try again")]
     InvalidToken,
-    #[error("this browser may only look: follow the link that `defib dashboard` prints, and try again")]
+    #[error("this session is read-only; run `defib dashboard`, open the login link and try again")]
     NotLoggedIn,
 }
 

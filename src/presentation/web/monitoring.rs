@@ -46,7 +46,7 @@ impl MonitoringEndpoints {
             (&Method::GET, "/healthz") => match self.hub.loop_lag() {
                 lag if lag <= STUCK_AFTER => text_response(StatusCode::OK, "text/plain", "ok\n".to_owned()),
                 lag => {
-                    let message = format!("the loop has not gone round for {} s\n", lag.as_secs());
+                    let message = format!("the main loop has been stalled for {} s\n", lag.as_secs());
                     text_response(StatusCode::SERVICE_UNAVAILABLE, "text/plain", message)
                 }
             },
@@ -58,7 +58,11 @@ impl MonitoringEndpoints {
                     format!("{}\n", escape_invisible(&reason)),
                 ),
             },
-            _ => text_response(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET and HEAD\n".to_owned()),
+            _ => text_response(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "text/plain",
+                "only GET and HEAD are allowed\n".to_owned(),
+            ),
         };
         Some(response)
     }
@@ -88,7 +92,7 @@ fn drop_closed_series(metrics: &str) -> String {
 fn not_ready_reason(hub: &StatusHub) -> Option<String> {
     let config = hub.settings();
     if let Some(reason) = &config.without_journal {
-        return Some(format!("observing only: {reason}"));
+        return Some(format!("defib is only observing. Reason: {reason}"));
     }
     let ready = |cluster: &str| hub.latest(cluster).1.is_some_and(|status| status.journal_available);
     let names = config.clusters.iter().map(|watched| watched.name.as_str());
@@ -96,5 +100,5 @@ fn not_ready_reason(hub: &StatusHub) -> Option<String> {
     if missing.is_empty() {
         return None;
     }
-    Some(format!("not judged yet, or without a journal: {}", missing.join(", ")))
+    Some(format!("not checked yet, or the journal is unavailable: {}", missing.join(", ")))
 }

@@ -93,7 +93,7 @@ async fn on_worker(
     workers: &BlockingPool,
     make: impl FnOnce() -> ApiResponse + Send + 'static,
 ) -> ApiResponse {
-    let failed = || error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be made");
+    let failed = || error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "failed to generate the response");
     workers.run(make).await.unwrap_or_else(failed)
 }
 
@@ -101,7 +101,11 @@ fn status_response(hub: &StatusHub, cluster: Option<&str>) -> ApiResponse {
     let Some(name) = cluster else { return json_response(hub, &all_states(hub)) };
     match cluster_state(hub, name) {
         Some(state) => json_response(hub, &[state]),
-        None => error_response(hub, StatusCode::NOT_FOUND, format!("it does not watch {name}: {CONFIG_MISMATCH_HINT}")),
+        None => error_response(
+            hub,
+            StatusCode::NOT_FOUND,
+            format!("the daemon does not monitor {name}: {CONFIG_MISMATCH_HINT}"),
+        ),
     }
 }
 
@@ -109,7 +113,7 @@ fn status_response(hub: &StatusHub, cluster: Option<&str>) -> ApiResponse {
 pub async fn handle_post(hub: &Arc<StatusHub>, user: String, path: &str, body: &[u8]) -> ApiResponse {
     let request = match CommandRequest::parse(body) {
         Ok(request) => request,
-        Err(reason) => return error_response(hub, StatusCode::BAD_REQUEST, format!("not a command: {reason}")),
+        Err(reason) => return error_response(hub, StatusCode::BAD_REQUEST, format!("invalid command: {reason}")),
     };
     match parse_command(hub, path.strip_prefix(API_PATH_PREFIX).unwrap_or_default(), request) {
         Ok(Some(command)) => submit_command(hub, user, command).await,
@@ -125,32 +129,32 @@ fn parse_command(hub: &StatusHub, name: &str, request: CommandRequest) -> Result
     if let Some(cluster) = &request.cluster
         && !watched.iter().any(|known| known.name == *cluster)
     {
-        return Err(format!("there is no cluster {cluster}"));
+        return Err(format!("unknown cluster {cluster}"));
     }
     let resolve_cluster = |cluster: Option<String>| match (cluster, watched.as_slice()) {
         (Some(cluster), _) => Ok(cluster),
         (None, [only]) => Ok(only.name.clone()),
         (None, several) => {
             let names: Vec<_> = several.iter().map(|cluster| cluster.name.as_str()).collect();
-            Err(format!("which cluster? name one with --cluster: {}", names.join(", ")))
+            Err(format!("specify a cluster with --cluster (one of {})", names.join(", ")))
         }
     };
-    let required = |field: &str, value: Option<String>| value.ok_or_else(|| format!("{field} is missing"));
+    let required = |field: &str, value: Option<String>| value.ok_or_else(|| format!("{field} is required"));
     Ok(Some(match name {
         "pause" => OperatorAction::Pause {
             cluster: request.cluster,
             reason: required("a reason", request.reason)?,
-            duration: Duration::from_millis(request.for_ms.ok_or("for how long is missing")?),
+            duration: Duration::from_millis(request.for_ms.ok_or("a duration is required")?),
         },
         "resume" => OperatorAction::Resume { cluster: request.cluster },
         "ack" => OperatorAction::Ack {
             cluster: resolve_cluster(request.cluster)?,
-            playbook: required("the playbook", request.playbook)?,
-            node: required("the node", request.node)?,
+            playbook: required("a playbook", request.playbook)?,
+            node: required("a node", request.node)?,
         },
         "approve" => OperatorAction::Approve {
             cluster: resolve_cluster(request.cluster)?,
-            run: required("the run", request.run)?,
+            run: required("a run ID", request.run)?,
         },
         "recover" => {
             let recover = RecoveryRequest {
@@ -227,13 +231,15 @@ fn message_response(hub: &StatusHub, status: StatusCode, outcome: CommandOutcome
 pub(super) fn link_response(hub: &StatusHub, link: Result<Option<String>, &str>) -> ApiResponse {
     match link {
         Ok(Some(link)) => message_response(hub, StatusCode::OK, CommandOutcome::Done, link),
-        Ok(None) => error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "the system gives no randomness"),
+        Ok(None) => {
+            error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "the system's random number generator failed")
+        }
         Err(reason) => error_response(hub, StatusCode::NOT_FOUND, reason),
     }
 }
 
 fn not_found(hub: &StatusHub) -> ApiResponse {
-    error_response(hub, StatusCode::NOT_FOUND, "there is no such thing, or no such cluster")
+    error_response(hub, StatusCode::NOT_FOUND, "unknown resource or cluster")
 }
 
 /// Builds a JSON response, escaping control characters that a terminal would interpret.

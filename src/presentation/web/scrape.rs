@@ -37,10 +37,11 @@ pub async fn serve_metrics(listen: MetricsListenerConfig, endpoints: Arc<Monitor
     let address = listen.address;
     let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &address.to_string());
     let on_bind_error = |error| {
-        health.report(Some(format!("it cannot listen: {error}")));
+        health.report(Some(format!("cannot listen ({error})")));
         tracing::error!(
             %error,
-            "metrics-listen: cannot listen on {address}; it is tried again. Does this host have the address, and is the port free?"
+            "metrics-listen: cannot listen on {address}; retrying. Check that this host has the address and that the \
+             port is free"
         );
     };
     let listener = bind_with_retry(address, on_bind_error).await;
@@ -60,7 +61,7 @@ impl MetricsListener {
         let Some(tls) = tls else { return serve_connection(stream, handler).await };
         match timeout(HEADER_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await {
             Ok(Ok(stream)) => serve_connection(stream, handler).await,
-            Ok(Err(error)) => tracing::debug!(%error, "a scrape ended before its first word"),
+            Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed for a scrape"),
             Err(_) => {}
         }
     }
@@ -75,11 +76,11 @@ impl MetricsListener {
                 return Some(keys);
             }
             Ok(Some(Err(error))) => format_error_chain(&error),
-            _ => format!("its files were not read within {} s", HEADER_TIMEOUT.as_secs()),
+            _ => format!("reading its files timed out after {} s", HEADER_TIMEOUT.as_secs()),
         };
         let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
         if last_error.as_ref() != Some(&message) {
-            tracing::error!("metrics-listen serves nobody: {message}");
+            tracing::error!("metrics-listen cannot serve requests: {message}");
             *last_error = Some(message);
         }
         None
@@ -88,13 +89,14 @@ impl MetricsListener {
 
 fn handle_request(endpoints: &MonitoringEndpoints, token: Option<&str>, request: &Request<Incoming>) -> HttpResponse {
     if token.is_some_and(|token| !has_bearer_token(request.headers(), token)) {
-        let message = "the token is missing or wrong: send `Authorization: Bearer TOKEN`\n";
+        let message = "missing or invalid token; send the header `Authorization: Bearer TOKEN`\n";
         let mut response = text_response(StatusCode::UNAUTHORIZED, "text/plain", message);
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         return response;
     }
-    let not_found =
-        || text_response(StatusCode::NOT_FOUND, "text/plain", "only /metrics, /healthz and /readyz are here\n");
+    let not_found = || {
+        text_response(StatusCode::NOT_FOUND, "text/plain", "this listener serves only /metrics, /healthz and /readyz\n")
+    };
     endpoints.respond(request.method(), request.uri().path()).unwrap_or_else(not_found)
 }
 

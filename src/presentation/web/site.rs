@@ -51,7 +51,7 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
 const MAX_NONCE_BYTES: usize = 96;
 /// The message for a form whose result is no longer kept.
-const RESULT_EXPIRED_TEXT: &str = "The form was taken; what it came to is among what happened, below.";
+const RESULT_EXPIRED_TEXT: &str = "The request was submitted. See Events below for the result.";
 
 /// How many rows are read for the timeline.
 const MAX_TIMELINE_ROWS: usize = 400;
@@ -137,7 +137,7 @@ impl DashboardSite {
             return self.plain_error(StatusCode::MISDIRECTED_REQUEST, &error.to_string());
         }
         if *method != Method::GET {
-            return self.plain_error(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST");
+            return self.plain_error(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST are allowed");
         }
         match path.split('/').collect::<Vec<_>>().as_slice() {
             ["", ""] => self.render_on_worker(DashboardSite::index_page).await,
@@ -188,7 +188,7 @@ impl DashboardSite {
     ) -> HttpResponse {
         let site = Arc::clone(self);
         let page = self.workers.run(move || render(&site)).await;
-        page.unwrap_or_else(|| self.plain_error(StatusCode::INTERNAL_SERVER_ERROR, "the page could not be made"))
+        page.unwrap_or_else(|| self.plain_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to render the page"))
     }
 
     fn index_page(&self) -> HttpResponse {
@@ -243,13 +243,14 @@ impl DashboardSite {
             ),
             Ok(None) => {
                 let message = format!(
-                    "The journal has no incident {id} of {name}. If it has just begun, reload this page in five seconds."
+                    "The journal has no incident {id} for {name}. If the incident just started, reload this page in \
+                     5 seconds."
                 );
-                html_response(StatusCode::NOT_FOUND, self.message_page("No such incident", &message, &back))
+                html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back))
             }
             Err(error) => html_response(
                 StatusCode::SERVICE_UNAVAILABLE,
-                self.message_page("The journal cannot be read", &error.to_string(), &back),
+                self.message_page("Cannot read the journal", &error.to_string(), &back),
             ),
         }
     }
@@ -286,23 +287,23 @@ impl DashboardSite {
 
     /// A one-line plain-text error, for requests that do not come from the dashboard's pages.
     fn plain_error(&self, status: StatusCode, message: &str) -> HttpResponse {
-        let prefix = if self.hub.settings().simulated { "MODEL: " } else { "" };
+        let prefix = if self.hub.settings().simulated { "SIMULATION: " } else { "" };
         text_response(status, TEXT, format!("{prefix}{message}\n"))
     }
 
     fn not_found(&self) -> HttpResponse {
         html_response(
             StatusCode::NOT_FOUND,
-            self.message_page("Not here", "There is no such page, or no such cluster.", "/"),
+            self.message_page("Not found", "This page or cluster does not exist.", "/"),
         )
     }
 
     /// Exchanges a `defib dashboard` link for a session cookie.
     fn redeem_login_link(&self, key: &str) -> HttpResponse {
         let Some(cookie) = self.logins.redeem(key).and_then(|cookie| HeaderValue::from_str(&cookie).ok()) else {
-            let message =
-                "This link was followed before, or is older than five minutes: `defib dashboard` prints a new one.";
-            return html_response(StatusCode::FORBIDDEN, self.message_page("Nothing was opened", message, "/"));
+            let message = "This link has already been used or is more than 5 minutes old. Run `defib dashboard` to \
+                get a new link.";
+            return html_response(StatusCode::FORBIDDEN, self.message_page("Login failed", message, "/"));
         };
         let mut response = redirect("/");
         response.headers_mut().insert(SET_COOKIE, cookie);
@@ -431,10 +432,10 @@ impl DashboardSite {
         };
         let back = format!("/clusters/{}", url_encode(name));
         let reject =
-            |status, message: String| html_response(status, self.message_page("Nothing was done", &message, &back));
+            |status, message: String| html_response(status, self.message_page("No action taken", &message, &back));
         let read = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, guard::MAX_FORM_BYTES).collect()).await;
         let Ok(Ok(bytes)) = read else {
-            return reject(StatusCode::BAD_REQUEST, "the form is too large, or came too slowly".to_owned());
+            return reject(StatusCode::BAD_REQUEST, "the form was too large or the request timed out".to_owned());
         };
         let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
         let session_user = self.logins.session_user(headers).ok_or(RequestError::NotLoggedIn);
@@ -451,14 +452,14 @@ impl DashboardSite {
                 let review = format!("{back}/recover{}", RecoverOptions::from_form(&form).query_string());
                 return html_response(
                     StatusCode::UNPROCESSABLE_ENTITY,
-                    self.message_page("Nothing was done", &message, &review),
+                    self.message_page("No action taken", &message, &review),
                 );
             }
             Err(message) => return reject(StatusCode::UNPROCESSABLE_ENTITY, message),
         };
         let nonce = form.get("number");
         if nonce.is_empty() || nonce.len() > MAX_NONCE_BYTES {
-            return reject(StatusCode::UNPROCESSABLE_ENTITY, "the form has no number: reload the page".to_owned());
+            return reject(StatusCode::UNPROCESSABLE_ENTITY, "the form has no valid ID; reload the page".to_owned());
         }
         if self.submissions.claim(nonce) {
             let flash = match self.hub.request(user, command).await {
@@ -484,7 +485,7 @@ impl DashboardSite {
 
     fn event_stream(self: &Arc<Self>, view: PageView) -> HttpResponse {
         let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
-            let message = format!("{} pages listen already; close one", events::MAX_STREAMS);
+            let message = format!("too many live pages are open (limit {}); close one", events::MAX_STREAMS);
             return self.plain_error(StatusCode::SERVICE_UNAVAILABLE, &message);
         };
         let stream = EventStream::start(Arc::clone(self), Arc::clone(&self.hub), view, permit);

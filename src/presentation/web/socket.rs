@@ -78,7 +78,9 @@ impl ControlSocket {
     pub async fn serve(mut self, hub: Arc<StatusHub>, logins: Option<Arc<LoginTokens>>) {
         let mut listener = match self.tokio_listener() {
             Ok(listener) => listener,
-            Err(error) => return tracing::error!(%error, "commands cannot reach this daemon"),
+            Err(error) => {
+                return tracing::error!(%error, "cannot serve the control socket, so commands cannot reach this daemon");
+            }
         };
         let state = Arc::new(SocketState { hub, logins, workers: BlockingPool::default() });
         let mut connections = ConnectionLimiter::new(MAX_CONNECTIONS);
@@ -89,7 +91,7 @@ impl ControlSocket {
                 accepted = listener.accept() => accepted,
                 _ = file_check.tick() => {
                     if let Some(rebound) = self.rebind_if_deleted() {
-                        tracing::warn!("{} was deleted, and is made again", self.path.display());
+                        tracing::warn!("{} was deleted and has been recreated", self.path.display());
                         listener = rebound;
                     }
                     continue;
@@ -98,7 +100,7 @@ impl ControlSocket {
             match accepted {
                 Ok((stream, _)) => connections.spawn(handle_connection(stream, Arc::clone(&state))).await,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection to the socket");
+                    tracing::warn!(%error, "cannot accept a connection on the control socket");
                     // Most likely there are no file descriptors left, so other connections must end first.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
@@ -148,7 +150,7 @@ async fn handle_connection(stream: UnixStream, state: Arc<SocketState>) {
         .header_read_timeout(HEADER_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     if let Err(error) = connection.await {
-        tracing::debug!(%error, "a connection to the socket ended badly");
+        tracing::debug!(%error, "control socket connection failed");
     }
 }
 
@@ -167,7 +169,7 @@ async fn respond(state: &SocketState, username: String, request: Request<Incomin
     let path = head.uri.path();
     match head.method {
         Method::POST if path.strip_prefix(api::API_PATH_PREFIX) == Some("dashboard") => {
-            let absent = "this daemon serves no dashboard";
+            let absent = "this daemon does not serve the dashboard";
             routes::link_response(hub, logins.as_ref().map(|logins| logins.issue_link(&username)).ok_or(absent))
         }
         Method::POST if path.strip_prefix(api::API_PATH_PREFIX) == Some("reload") => {
@@ -178,10 +180,12 @@ async fn respond(state: &SocketState, username: String, request: Request<Incomin
             let read_body = Limited::new(body, routes::MAX_COMMAND_BYTES).collect();
             match tokio::time::timeout(BODY_TIMEOUT, read_body).await {
                 Ok(Ok(body)) => routes::handle_post(hub, username, path, &body.to_bytes()).await,
-                _ => routes::error_response(hub, StatusCode::PAYLOAD_TOO_LARGE, "the command is too large or too slow"),
+                _ => {
+                    routes::error_response(hub, StatusCode::PAYLOAD_TOO_LARGE, "the request was too large or timed out")
+                }
             }
         }
-        _ => routes::error_response(hub, StatusCode::METHOD_NOT_ALLOWED, "only GET and POST"),
+        _ => routes::error_response(hub, StatusCode::METHOD_NOT_ALLOWED, "only GET and POST are allowed"),
     }
 }
 

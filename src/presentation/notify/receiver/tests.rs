@@ -71,13 +71,13 @@ async fn misbehaving_receivers_neither_block_nor_leak_secrets() {
         (RepeatForever("HTTP/1.1 200 OK\r\n\r\n", "more and more "), None),
         (Respond(""), Some("connection closed")),
         (Respond("SSH-2.0-OpenSSH_9.2\r\n"), Some("")),
-        (RespondAndHang(""), Some("no answer within 10 s")),
-        (Trickle("HTTP/1.1 200 OK\r\nx: ", "y"), Some("no answer within 10 s")),
+        (RespondAndHang(""), Some("no response within 10 s")),
+        (Trickle("HTTP/1.1 200 OK\r\nx: ", "y"), Some("no response within 10 s")),
         (RepeatForever("HTTP/1.1 200 OK\r\nx: ", "yyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyy"), Some("")),
         (Respond("HTTP/1.1 500 Oh\r\ncontent-length: 0\r\n\r\n"), Some("status 500")),
         (
             Respond("HTTP/1.1 302 Found\r\nlocation: http://127.0.0.1:1/topic-that-is-secret\r\n\r\n"),
-            Some("follows no redirect"),
+            Some("does not follow redirects"),
         ),
         (Respond("HTTP/1.1 404 No\r\n\r\nno /topic-that-is-secret for Bearer tk_also-secret"), Some("status 404")),
     ];
@@ -189,7 +189,7 @@ async fn errors_do_not_include_the_url() {
         assert!(matches!(error, SendError::InvalidUrl), "{address}: {error:?}");
     }
     let message = send_to("http://no-such-host.invalid", None).await.unwrap_err().to_string();
-    assert!(message.contains("name in its address") && !message.contains("no-such-host"), "{message}");
+    assert!(message.contains("resolve the hostname") && !message.contains("no-such-host"), "{message}");
 }
 
 #[tokio::test]

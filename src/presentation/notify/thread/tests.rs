@@ -111,6 +111,37 @@ fn the_length_of_a_degradation_does_not_include_the_wait_for_the_message() {
 }
 
 #[test]
+fn recovery_names_the_root_cause_and_the_fix() {
+    let cause = finding_title("kubelet-down", &["cp1"]);
+    for (result, resolution) in [
+        (Some("recovered"), "fixed by restart-kubelet on cp1."),
+        (None, "recovered after defib ran restart-kubelet on cp1 (not verified yet)."),
+        (Some("failed"), "unknown. defib ran restart-kubelet on cp1, but could not verify a fix."),
+    ] {
+        let mut fixture = ThreadFixture::new();
+        fixture.set_root_cause("I-7", "kubelet-down");
+        fixture.hold_level(60, HealthLevel::Outage);
+        assert_eq!(fixture.thread.open_notice().unwrap().title, format!("prod: Outage - {cause}"));
+        fixture.append_record("decision", json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1"}));
+        let action = "restart-service kubelet on cp1";
+        fixture.append_record("outcome", json!({"run": "R-1", "action": action, "outcome": "done"}));
+        if let Some(state) = result {
+            fixture.append_record("run", json!({"run": "R-1", "state": state}));
+        }
+        fixture.state.root = None;
+        fixture.hold_level(30, HealthLevel::Healthy);
+        let text = fixture.poll().unwrap().text;
+        assert!(text.ends_with(&format!("\nRoot cause: {cause}.\nResolution: {resolution}")), "{text}");
+
+        // The next outage inherits neither.
+        fixture.hold_level(60, HealthLevel::Outage);
+        fixture.hold_level(120, HealthLevel::Healthy);
+        let text = fixture.poll().unwrap().text;
+        assert!(text.ends_with("\nRoot cause: unknown.\nResolution: defib took no action."), "{text}");
+    }
+}
+
+#[test]
 fn new_outage_joins_notification_of_another_cluster() {
     let mut fixture = ThreadFixture::new();
     assert_eq!(fixture.hold_level(600, HealthLevel::Healthy), []);
@@ -165,7 +196,10 @@ fn acknowledgement_stops_reminders_until_next_outage() {
     assert_eq!(fixture.hold_level(400, HealthLevel::Degraded), [(300, NoticeEvent::Degraded)]);
     fixture.state.acknowledgement.clone_from(&kim);
     let notice = fixture.poll().unwrap();
-    assert_eq!((notice.event, notice.title.as_str()), (NoticeEvent::Acknowledged, "prod: Degraded, Kim has seen it"));
+    assert_eq!(
+        (notice.event, notice.title.as_str()),
+        (NoticeEvent::Acknowledged, "prod: Degraded, acknowledged by Kim - root cause unknown")
+    );
     assert_eq!(fixture.hold_level(3 * 3_600, HealthLevel::Degraded), []);
 
     let mut next = ThreadFixture::starting_at(fixture.now_s);
@@ -204,7 +238,10 @@ fn actions_are_reported_once() {
         );
     }
     let notice = fixture.poll().unwrap();
-    assert_eq!((notice.event, notice.title.as_str()), (NoticeEvent::Acted, "prod: Outage, defib has acted"));
+    assert_eq!(
+        (notice.event, notice.title.as_str()),
+        (NoticeEvent::Acted, "prod: Outage, defib took action - root cause unknown")
+    );
     let both = "\nDone: defib restarted kubelet on cp1 (R-1).\nDone: defib restarted kubelet on cp2 (R-1).";
     assert!(notice.text.ends_with(both), "{}", notice.text);
     assert_eq!(fixture.hold_level(100, HealthLevel::Outage), []);
@@ -249,7 +286,7 @@ fn proposal_is_reported_once_with_its_run() {
     let notice = fixture.poll().unwrap();
     assert_eq!(
         (notice.event, notice.title.as_str()),
-        (NoticeEvent::Proposed, "prod: Degraded, R-3 waits for your approval")
+        (NoticeEvent::Proposed, "prod: Degraded, R-3 needs approval - root cause unknown")
     );
     assert!(!notice.is_urgent(), "people can use the cluster");
     assert!(!notice.text.contains("http"), "no link acts: {}", notice.text);
@@ -275,6 +312,7 @@ fn stable_cause_change_is_reported_at_most_twice() {
 fn restart_neither_repeats_notification_nor_loses_recovery() {
     let mut first = ThreadFixture::new();
     first.state.headline.state = HealthLevel::Outage;
+    first.set_root_cause("I-7", "kubelet-down");
     assert_eq!(first.poll(), None);
     first.now_s = 5;
     let notice = first.poll().unwrap();
@@ -301,4 +339,5 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
         (NoticeEvent::Recovered, notice.since_ms, &notice.thread)
     );
     assert_ne!(recovery.key, notice.key);
+    assert!(recovery.text.contains(&finding_title("kubelet-down", &["cp1"])), "{}", recovery.text);
 }

@@ -28,7 +28,7 @@
     if (!button) return;
     const done = await copy(button.matches(".copy") ? button.previousElementSibling.textContent : location.href);
     const said = document.getElementById("copied");
-    said.textContent = done ? "Copied" : "The browser refuses to copy. Select the text.";
+    said.textContent = done ? "Copied" : "Copy failed. Select the text and copy it manually.";
     clearTimeout(saying);
     saying = setTimeout(() => (said.textContent = ""), SAID_FOR_MS);
   });
@@ -166,7 +166,7 @@
     document.body.classList.toggle("is-stale", old);
     stale.className = old ? "stale" : "stale off";
     // The text changes once, so that a screen reader says it once; the age stands beside it.
-    setText(stale, old ? "✗ Stale since " + utc(asOf) + ": the daemon does not answer. What is shown is that old." : "");
+    setText(stale, old ? "✗ Stale data. The daemon has not responded since " + utc(asOf) + "." : "");
     setText(live, old ? "✗ stale for " + human(age) + ", as of" : "● live");
     const shown = old ? "stale: " + title.replace(/^\S+ [^·]*· (?=.* · )/, "") : title;
     if (document.title !== shown) document.title = shown;

@@ -22,7 +22,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                 }
             }
         }
-        p.quiet { "Every check: " code { "defib explain --playbook NAME" } }
+        p.quiet { "To see all checks, run " code { "defib explain --playbook NAME" } }
     };
     let noun = if blocked.len() == 1 { "playbook is" } else { "playbooks are" };
     live_details("blocked", &html! { (blocked.len()) " " (noun) " blocked" }, &content)

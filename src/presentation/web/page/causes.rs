@@ -25,18 +25,18 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             (render_trees(state, &incident.findings, Some(&incident.root)))
         }
         @if !risks.is_empty() {
-            @if !incidents.is_empty() { h3 { "Also open" } }
+            @if !incidents.is_empty() { h3 { "Other open findings" } }
             (render_trees(state, &risks, None))
         }
         @if !unchecked.is_empty() {
-            h3 { "Not known" }
+            h3 { "Unknown" }
             ul.untold { @for text in &unchecked { li { (components::level_symbol(HealthLevel::Unknown)) " " (text) } } }
         }
     };
     html! {
         section #why data-live="" {
             details #why-fold open="" {
-                summary { "Why " span.quiet { "each symptom with its causes" } }
+                summary { "Causal chain " span.quiet { "from symptoms to root cause" } }
                 div.inside { (content) }
             }
         }
@@ -48,7 +48,7 @@ pub(super) fn advice(ctx: &PageContext<'_>) -> Markup {
     if advice.is_empty() {
         return placeholder("advice");
     }
-    let summary = html! { "Advice for a quiet day " span.quiet { (advice.len()) } };
+    let summary = html! { "Recommendations " span.quiet { (advice.len()) } };
     live_details("advice", &summary, &render_trees(ctx.state, &advice, None))
 }
 
@@ -81,7 +81,7 @@ fn tree_item(tree: &CauseTree<'_>, root: Option<&FindingKeyJson>, is_cause: bool
                     None => span.sign { "i" },
                 }
                 " " span.title { (if is_cause { tree.title.clone() } else { components::capitalize(&tree.title) }) } " " code { (tree.finding) }
-                @if tree.shown_above { " " span.quiet { "(see above)" } } @else if is_root { " " b.tag { "the cause" } }
+                @if tree.shown_above { " " span.quiet { "(see above)" } } @else if is_root { " " b.tag { "root cause" } }
             }
             @if !tree.shown_above {
                 p.evidence {

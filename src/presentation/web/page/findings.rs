@@ -15,7 +15,7 @@ pub(in super::super) fn page(tabs: &[ClusterTab], age: PageAge) -> String {
     rules.sort_by_key(|rule| rule.layer());
     let layers: Vec<(StackLayer, Vec<&DiagnosisRule>)> = group_by_key(rules.iter().map(|rule| (rule.layer(), *rule)));
     let main = html! {
-        h1.title { "What each finding means, and what you can do" }
+        h1.title { "Findings reference" }
         nav.contents aria-label="Findings by layer" {
             @for (layer, rules) in &layers {
                 @if let Some(first) = rules.first() {
@@ -49,7 +49,7 @@ fn finding_card(rule: &DiagnosisRule) -> Markup {
                 ol {
                     @for step in rule.steps(Platform::Kubeadm) {
                         @match rule.next_steps.iter().position(|standard| standard == step) {
-                            Some(index) => li { "Step " (index + 1) " above." },
+                            Some(index) => li { "Same as step " (index + 1) " above." },
                             None => li { (components::inline_code(&fill(step))) },
                         }
                     }

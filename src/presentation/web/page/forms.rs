@@ -26,11 +26,12 @@ pub(super) fn pauses(ctx: &PageContext<'_>) -> Markup {
         section #pauses data-live="" aria-label="Pauses" {
             @for pause in pauses {
                 p {
-                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) "; since " (components::time(pause.since_ms))
+                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) " (since " (components::time(pause.since_ms))
                     @match pause.until_ms {
                         Some(until) => { ", until " (components::time(until)) }
-                        None => ", until its file is gone",
+                        None => ", until the pause file is removed",
                     }
+                    ")"
                 }
             }
             @if can_resume { button.resume type="submit" form="resume" { "Resume " (ctx.watched.name) } }
@@ -48,8 +49,8 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                 details #pause {
                     summary.button { "Pause…" }
                     (command_form(name, "pause", token, &html! {
-                        label { "Why " input name="reason" required="" maxlength="200" size="28"; }
-                        label { "For " input name="for" required="" value="30m" size="5"; }
+                        label { "Reason " input name="reason" required="" maxlength="200" size="28"; }
+                        label { "Duration " input name="for" required="" value="30m" size="5"; }
                         button type="submit" { "Pause " (name) }
                     }))
                 }
@@ -65,8 +66,8 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
 pub(super) fn read_only_notice() -> Markup {
     html! {
         p.quiet {
-            "This browser may only look. To act here, open the link that " (components::command("defib dashboard", false))
-            " prints on defib's host."
+            "This session is read-only. To log in, run " (components::command("defib dashboard", false))
+            " on the defib host and open the link."
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
         }
         @if let Some(workers) = workers { p.quiet { "Workers: " (workers.summary_line()) "." } }
     };
-    live_section("grid", "Where", &content)
+    live_section("grid", "Components", &content)
 }
 
 fn layer_row(ctx: &PageContext<'_>, layer: StackLayer) -> Markup {
@@ -73,8 +73,8 @@ fn logs_row(ctx: &PageContext<'_>) -> Markup {
             @for node in &ctx.watched.nodes {
                 @match ctx.logs.iter().find(|(name, _)| *name == node) {
                     Some((_, (address, last_ms))) => td {
-                        a href=(address) title={ "last line in the minute after " (wall_clock::format_time(last_ms - last_ms % 60_000)) } {
-                            "read" span.spoken { " the logs of " (node) }
+                        a href=(address) title={ "last log line at about " (wall_clock::format_time(last_ms - last_ms % 60_000)) } {
+                            "view" span.spoken { " logs for " (node) }
                         }
                     },
                     None => td.elsewhere { "none" },
@@ -97,7 +97,7 @@ fn vip_row(ctx: &PageContext<'_>) -> Markup {
                     @if node == holder {
                         (cell(&vip_cell, 1, true))
                     } @else {
-                        td.elsewhere title={ (vip) " is not here" } { "–" }
+                        td.elsewhere title={ (vip) " is not on this node" } { "–" }
                     }
                 }
             } @else {

@@ -8,6 +8,8 @@ use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let ClusterHeadline { state, affected, since_ms, .. } = &ctx.state.headline;
     let (level, title, sentence) = ctx.state.headline.summary();
+    let (sentence, details) = sentence.split_at(sentence.find(". ").map_or(sentence.len(), |end| end + 1));
+    let impact = format!("{details} {}", affected.as_deref().unwrap_or_default());
     let unhealthy_since_ms = if *state == HealthLevel::Healthy { None } else { *since_ms };
     html! {
         section #headline class={ "headline " (state) } data-live="" aria-label="State" {
@@ -21,7 +23,9 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                     span.from { "since " (components::time(since)) }
                 }
             }
-            @if let Some(affected) = affected { p.affected { (components::inline_code(affected)) } }
+            @if !impact.trim().is_empty() {
+                p.affected { (components::inline_code(impact.trim())) }
+            }
             (contact_links(ctx.state))
         }
     }
@@ -35,11 +39,11 @@ fn contact_links(state: &ClusterStateJson) -> Markup {
         state
             .acknowledgement
             .as_ref()
-            .map(|ack| html! { "Seen by " b { (ack.name) } " at " (components::time(ack.at_ms)) }),
+            .map(|ack| html! { "Acknowledged by " b { (ack.name) } " at " (components::time(ack.at_ms)) }),
         owner.as_ref().map(|owner| html! { "Owner: " b { (owner) } }),
         runbook.as_deref().map(runbook_link),
         worst.map(|incident| {
-            html! { a href=(urls::incident(&state.cluster, &incident.incident)) { "Report of " (incident.incident) } }
+            html! { a href=(urls::incident(&state.cluster, &incident.incident)) { "Incident report " (incident.incident) } }
         }),
     ];
     html! {

@@ -42,8 +42,8 @@ pub(in super::super) fn page(
         div.split.report {
             div.stack {
                 (summary_card(report))
-                (card("What is left to do", "commands", &report.follow_ups))
-                (card("What this report does not know", "plain", &report.gaps))
+                (card("Action items", "commands", &report.follow_ups))
+                (card("Gaps in the data", "plain", &report.gaps))
             }
             div.stack {
                 section #events.card {
@@ -52,21 +52,21 @@ pub(in super::super) fn page(
                     @if !later.is_empty() { (details("later", &html! { (later.len()) " more" }, &statement_list("events", later))) }
                 }
                 div.folds {
-                    (collapsed("impact", "Impact", "plain", &report.impact))
-                    (collapsed("done", "What defib did", "commands", &report.actions_taken))
-                    (collapsed("would-have-run", "What defib would have run, if allowed", "plain", &report.would_have_run))
-                    (collapsed("not-done", "What a safety check or a pause blocked", "plain", &report.blocked_playbooks))
-                    (collapsed("chain", "Each symptom with its causes", "plain", &report.chain))
-                    (collapsed("before", "The hour before", "plain", &report.preceding_changes))
+                    (collapsed("impact", "Impact details", "plain", &report.impact))
+                    (collapsed("done", "Actions taken", "commands", &report.actions_taken))
+                    (collapsed("would-have-run", "Playbooks that would have run if allowed", "plain", &report.would_have_run))
+                    (collapsed("not-done", "Playbooks blocked by a safety check or a pause", "plain", &report.blocked_playbooks))
+                    (collapsed("chain", "Causal chain", "plain", &report.chain))
+                    (collapsed("before", "Changes in the hour before", "plain", &report.preceding_changes))
                     @if !other_incidents.is_empty() {
-                        section { (details("others", &html! { "Other incidents of " (watched.name) }, &incident_links(&other_incidents))) }
+                        section { (details("others", &html! { "Other incidents in " (watched.name) }, &incident_links(&other_incidents))) }
                     }
                 }
             }
         }
     };
     layout::render_page(
-        &format!("{} of {}", report.incident, watched.name),
+        &format!("{} in {}", report.incident, watched.name),
         tabs,
         Some((watched, mode)),
         age,
@@ -79,25 +79,25 @@ pub(in super::super) fn page(
 fn header(report: &IncidentReport, age: PageAge) -> Markup {
     let IncidentReport { cluster, incident, worst_level: worst, began_ms, ended_ms, outage_ms, .. } = report;
     let (length, unit) = match outage_ms {
-        0 => (components::time_between(*began_ms, ended_ms.unwrap_or(age.as_of_ms)), "in all"),
-        _ => (Duration::from_millis(*outage_ms), "of outage"),
+        0 => (components::time_between(*began_ms, ended_ms.unwrap_or(age.as_of_ms)), "total"),
+        _ => (Duration::from_millis(*outage_ms), "of downtime"),
     };
     html! {
         section class={ "headline incident " (worst) } aria-label="Incident" {
             h1 {
                 span.state { span.word { "Incident " (incident) } }
                 " " span.sentence {
-                    (components::level_symbol(*worst)) " " (worst.title()) " of " (cluster) " on " (components::date(*began_ms)) " "
-                    span.tag { @if ended_ms.is_some() { "over" } @else { "still open" } }
+                    (components::level_symbol(*worst)) " " (worst.title()) " in " (cluster) " on " (components::date(*began_ms)) " "
+                    span.tag { @if ended_ms.is_some() { "resolved" } @else { "ongoing" } }
                 }
             }
             p.since {
                 span.ago { (components::duration(length)) } " " span.from { (unit) @if ended_ms.is_none() { " so far" } }
             }
             ul.about {
-                li.scripted { button.link type="button" data-copy-address="" { "Copy the link" } }
-                li { a href={ (urls::incident(cluster, incident)) "?as=markdown" } { "As Markdown" } }
-                li { a href=(urls::cluster(cluster)) { (cluster) " now" } }
+                li.scripted { button.link type="button" data-copy-address="" { "Copy link" } }
+                li { a href={ (urls::incident(cluster, incident)) "?as=markdown" } { "View as Markdown" } }
+                li { a href=(urls::cluster(cluster)) { "Current status of " (cluster) } }
             }
         }
     }
@@ -105,16 +105,12 @@ fn header(report: &IncidentReport, age: PageAge) -> Markup {
 
 fn summary_card(report: &IncidentReport) -> Markup {
     let IncidentBrief { what_happened, affected, cause, suspect_change: suspect, resolution } = &report.brief;
-    let end = if report.ended_ms.is_some() { "How it ended" } else { "So far" };
-    let facts = [
-        ("What happened", std::slice::from_ref(what_happened)),
-        ("Who was affected", affected.as_slice()),
-        (end, resolution),
-    ];
+    let end = if report.ended_ms.is_some() { "Resolution" } else { "Current status" };
+    let facts = [("Summary", std::slice::from_ref(what_happened)), ("Impact", affected.as_slice()), (end, resolution)];
     let title = cause.as_ref().map_or("", |statement| statement.text.trim_end_matches('.'));
     html! {
         section #summary.card {
-            h2 { "Cause" }
+            h2 { "Root cause" }
             @for statement in &report.cause { (components::cause(&statement.text, title)) }
             @if let Some(statement) = suspect { p.beside { (components::inline_code(&statement.text)) } }
             dl.facts {
@@ -133,7 +129,7 @@ fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
         ul class={ "statements " (class) } {
             @for statement in statements {
                 @let depth = statement.depth.min(MAX_INDENT_DEPTH);
-                li class={ "depth-" (depth) } title={ "Rows of the journal: " (rows(statement)) } {
+                li class={ "depth-" (depth) } title={ "Journal records: " (rows(statement)) } {
                     @if let Some(at_ms) = statement.at_ms { (components::time(at_ms)) " " }
                     @let starts_sentence = statement.depth == 0 && statement.at_ms.is_none();
                     @let text = &statement.text;
@@ -151,7 +147,7 @@ fn incident_links(other_incidents: &[&IncidentEntry]) -> Markup {
             @for incident in other_incidents {
                 li {
                     a href=(urls::incident(&incident.cluster, &incident.id)) { (incident.id) }
-                    " on " (components::date(incident.first_ms)) @if incident.outage { ", with an outage" }
+                    " on " (components::date(incident.first_ms)) @if incident.outage { " (outage)" }
                 }
             }
         }

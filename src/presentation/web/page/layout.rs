@@ -32,7 +32,7 @@ impl TabChrome {
     fn new(title: &str, current_cluster: &str, tabs: &[ClusterTab], age: PageAge) -> TabChrome {
         let shown_tabs = tabs.iter().filter(|tab| current_cluster.is_empty() || tab.name == current_cluster);
         let level = shown_tabs.map(|tab| tab.level).max_by_key(|level| level.urgency()).unwrap_or(HealthLevel::Unknown);
-        let prefix = if age.simulated { "MODEL " } else { "" };
+        let prefix = if age.simulated { "SIMULATION " } else { "" };
         TabChrome {
             level,
             title: format!("{} {} · {prefix}{title} · defib", level.symbol(), level.title()),
@@ -60,7 +60,7 @@ pub(super) fn render_page(
     let cluster = live_scope.as_ref().map(|live_scope| live_scope.cluster);
     let window = live_scope.as_ref().map(|live_scope| live_scope.window.name());
     let body = html! {
-        a.skip href="#main" { "Skip to what is wrong" }
+        a.skip href="#main" { "Skip to main content" }
         header {
             div.bar {
                 (brand())
@@ -71,17 +71,17 @@ pub(super) fn render_page(
             (simulation_banner(age.simulated))
             p #stale role="alert" class=(if stale { "stale" } else { "stale off" }) {
                 @if stale {
-                    "✗ Stale: the daemon's loop has not gone round since " (wall_clock::format_date_time(age.as_of_ms))
+                    "✗ Stale data. The daemon's main loop has been stalled since " (wall_clock::format_date_time(age.as_of_ms))
                 }
             }
         }
         main #main data-cluster=[cluster] data-window=[window] { (main) }
         footer {
             span { "defib " (env!("CARGO_PKG_VERSION")) }
-            span { "Times are UTC; hover for the date." }
-            a href="/findings" { "all findings" }
+            span { "Times are in UTC. Hover to see the date." }
+            a href="/findings" { "findings reference" }
             a href="/metrics" { "metrics" }
-            span.noscript { "Without a script this page does not update: reload it." }
+            span.noscript { "JavaScript is disabled. Reload the page to update it." }
             p #copied role="status" {}
         }
     };
@@ -188,11 +188,11 @@ fn cluster_nav(tabs: &[ClusterTab], current_cluster: &str) -> Markup {
 
 fn mode(watched: &WatchedCluster, mode: OperatingMode) -> Markup {
     let capability = match (mode, watched.allowed_playbooks.as_slice()) {
-        (OperatingMode::Observe, _) => "says what it would do, touches nothing".to_owned(),
-        (_, []) => "no playbook is allowed here".to_owned(),
-        (_, allowed) => format!("may run {}", allowed.join(", ")),
+        (OperatingMode::Observe, _) => "defib reports what it would do and changes nothing".to_owned(),
+        (_, []) => "no playbooks are allowed for this cluster".to_owned(),
+        (_, allowed) => format!("allowed playbooks: {}", allowed.join(", ")),
     };
-    html! { span class={ "mode " (mode) } title=(capability) { "mode " (mode) } }
+    html! { span class={ "mode " (mode) } title=(capability) { "mode: " (mode) } }
 }
 
 /// Renders the page's age, worded so that it stays correct without JavaScript.

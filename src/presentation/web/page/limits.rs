@@ -15,7 +15,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
         return placeholder("limits");
     }
     let full = used.iter().filter(|limit| is_full(limit)).count();
-    let summary = html! { "Limits in use " span.quiet { (full) " of " (used.len()) " full" } };
+    let summary = html! { "Rate limits " span.quiet { (full) " of " (used.len()) " reached" } };
     live_details("limits", &summary, &html! { ul.gauges { @for limit in &used { (gauge(limit)) } } })
 }
 
@@ -28,11 +28,11 @@ fn gauge(limit: &RunLimitJson) -> Markup {
     // If no run is allowed, the gauge is full, not empty.
     let (max, value) = if limit.max_runs == 0 { (1, 1) } else { (limit.max_runs, limit.used.min(limit.max_runs)) };
     let note = if limit.exhausted {
-        Some("! exhausted, until acknowledged".to_owned())
+        Some("! exhausted until acknowledged".to_owned())
     } else if let Some(ms) = limit.room_in_ms {
-        Some(format!("! full, room in {}", HumanDuration(Duration::from_millis(ms))))
+        Some(format!("! limit reached, next run allowed in {}", HumanDuration(Duration::from_millis(ms))))
     } else if full {
-        Some("! none is allowed".to_owned())
+        Some("! no runs allowed".to_owned())
     } else {
         None
     };

@@ -39,31 +39,33 @@ pub(in super::super) fn page(
     let other_nodes = other_nodes.filter_map(|name| Some((name, log_link(journal, cluster, name)?.0)));
     let main = html! {
         section.card #logs {
-            h1 { "What " (node) " logged" }
+            h1 { "Logs for " (node) }
             p {
                 @match node_link {
-                    Some((_, last_ms)) => { "Its last line came at " (components::time(last_ms)) ". " }
-                    None => { "defib has no line of it. " code { "defib audit" } " prints the patch for Talos. " }
+                    Some((_, last_ms)) => { "The last line was received at " (components::time(last_ms)) ". " }
+                    None => { "defib has received no logs from this node. " code { "defib audit" } " prints the \
+                        Talos patch that enables log shipping. " }
                 }
                 a href={ "/clusters/" (url_encode(cluster)) } { "Back to " (cluster) }
                 @for (name, address) in other_nodes { " · " a href=(address) { (name) } }
             }
             form method="get" {
-                label { "Only lines with " input type="text" name="grep" value=(grep); }
+                label { "Filter " input type="text" name="grep" value=(grep); }
                 " " button type="submit" { "Search" }
             }
             p.quiet {
-                "The newest line is first. This page does not update, and searches only the newest lines. "
-                code { "defib logs " (node) " --cluster " (cluster) } " shows all. Anybody on the network can send a line."
+                "Newest lines first. This page does not refresh and searches only recent lines. For the full log, run "
+                code { "defib logs " (node) " --cluster " (cluster) } ". Log lines are not authenticated, so any \
+                    host on the network can send them."
             }
             @match newest_lines(&store.node_log(cluster, node), grep) {
-                Ok(lines) if lines.is_empty() => p { "No line fits." },
+                Ok(lines) if lines.is_empty() => p { "No matching lines." },
                 Ok(lines) => pre { @for line in lines { (line) "\n" } },
-                Err(error) => p role="alert" { "defib cannot read the lines: " (error) },
+                Err(error) => p role="alert" { "Cannot read the logs: " (error) },
             }
         }
     };
-    Some(layout::render_page(&format!("logs of {node}"), tabs, None, age, None, &main))
+    Some(layout::render_page(&format!("logs for {node}"), tabs, None, age, None, &main))
 }
 
 /// Returns the matching lines, newest first.

@@ -1,5 +1,5 @@
-//! The cause, and right below it the operator's steps with their commands. Then what defib is doing, or which playbook
-//! is closest to running and what blocks it.
+//! The root cause with its evidence and consequences, and right below it the operator's steps with their commands. Then
+//! what defib is doing, or which playbook is closest to running and what blocks it.
 
 use defib_engine::state::route::VIP_HEALTHY_FOR;
 use defib_engine::time::HumanDuration;
@@ -7,9 +7,12 @@ use maud::{Markup, html};
 
 use super::{PageContext, components, placeholder, urls};
 use crate::api::{ApiRouteJson, ClusterHeadline, ClusterStateJson, HealthLevel};
+use crate::notify::activity_sentence;
 use crate::report::finding_title;
 
 pub(super) const SECTION_ID: &str = "now";
+/// The causal chain further down lists all consequences.
+const MAX_CONSEQUENCES: usize = 3;
 
 /// The id of the run under way.
 pub(super) fn current_run_id<'a>(ctx: &PageContext<'a>) -> Option<&'a str> {
@@ -23,27 +26,36 @@ pub(super) fn cause_section(ctx: &PageContext<'_>) -> Markup {
         return placeholder("cause");
     }
     html! {
-        section #cause data-live="" aria-label="Cause" {
+        section #cause data-live="" aria-label="Root cause" {
             @if let Some(cause) = cause {
-                h2 { "Cause " @if let Some(confidence) = confidence { span.tag title="How sure defib is" { (confidence) } " " } }
-                (components::cause(cause, &root_title(ctx.state)))
+                h2 { "Root cause " @if let Some(confidence) = confidence { span.tag title="Confidence" { (confidence) } " " } }
+                (components::cause(cause, cause.split_once(": ").map_or(cause.as_str(), |(title, _)| title)))
+                (consequences(ctx.state))
             }
-            @for problem in other_problems { p.beside { b.label { "Also " } (components::inline_code(problem)) "." } }
+            @for problem in other_problems { p.beside { b.label { "Other problem " } (components::inline_code(problem)) "." } }
             @if let Some(changes) = recent_changes {
-                p.beside { b.label { "Changed " } (components::inline_code(changes)) }
+                p.beside { b.label { "Recent changes " } (components::inline_code(changes)) }
             }
         }
     }
 }
 
-/// What is wrong at the root, on every node that has it.
-fn root_title(state: &ClusterStateJson) -> String {
-    let Some(root) = &state.root else { return String::new() };
-    let same_rule =
-        state.findings.iter().filter(|finding| finding.key.finding == root.finding && finding.explained_by.is_empty());
-    let nodes: Vec<&str> =
-        same_rule.map(|finding| finding.key.scope.as_str()).filter(|scope| *scope != "cluster").collect();
-    finding_title(&root.finding, &nodes)
+/// Lists the first findings on the path from the root cause to the outage.
+fn consequences(state: &ClusterStateJson) -> Markup {
+    let effects = state.effects();
+    html! {
+        @if !effects.is_empty() {
+            div.beside.consequences {
+                b.label { "Consequences " }
+                ul {
+                    @for effect in effects.iter().take(MAX_CONSEQUENCES) {
+                        @let node = if effect.scope == "cluster" { "" } else { effect.scope.as_str() };
+                        li { (finding_title(&effect.finding, &[node])) " " }
+                    }
+                }
+            }
+        }
+    }
 }
 
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
@@ -61,13 +73,13 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     }
     let recommends = state.run.is_none() && state.decisions.iter().any(|plan| plan.would_run && !plan.inapplicable);
     html! {
-        section id=(SECTION_ID) data-live="" data-run=[current_run_id(ctx)] aria-label="What is done" {
+        section id=(SECTION_ID) data-live="" data-run=[current_run_id(ctx)] aria-label="Next steps" {
             @if recommends || !headline.next_steps.is_empty() {
                 div.you {
                     div.top {
-                        h2 { "What you can do" }
+                        h2 { "Next steps" }
                         @if recommends {
-                            a.button.primary href=(urls::recovery(&state.cluster)) { "Review recovery…" }
+                            a.button.primary href=(urls::recovery(&state.cluster)) { "Review repair…" }
                         }
                     }
                     (components::steps(&headline.next_steps))
@@ -75,10 +87,11 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             }
             @if state.route.direct { (route(&state.route)) }
             div.defib {
-                h2 { "What defib does" }
-                p.doing { (components::step(&headline.activity)) }
-                @for reason in observe_reasons { p.warning { "! It only observes: " (reason) } }
-                @if journal_down { p.warning { "! The journal does not answer: nothing is done until it does." } }
+                h2 { "What defib is doing" }
+                p.doing { (components::step(activity_sentence(&headline.activity).trim_start_matches("defib: "))) }
+                @for reason in observe_reasons { p.warning { "! defib is only observing. " (components::capitalize(reason)) } }
+                @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
+                    recovers." } }
             }
         }
     }
@@ -88,13 +101,13 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
 fn route(route: &ApiRouteJson) -> Markup {
     html! {
         p.route {
-            b.label { "Route " }
+            b.label { "API route " }
             @match route.ready.first() {
                 Some(first) => { "directly to " b { (first) } }
-                None => "past the VIP, but no API server is ready",
+                None => "bypasses the VIP, but no API server is ready",
             }
             @if let Some(since) = route.direct_since_ms { ", since " (components::time(since)) }
-            ", until the VIP has been well for " (HumanDuration(VIP_HEALTHY_FOR)) "."
+            ", until the VIP has been healthy for " (HumanDuration(VIP_HEALTHY_FOR)) "."
             @if let Some(command) = route.describe_access().as_deref().and_then(|access| access.split('`').nth(1)) {
                 (components::command(command, true))
             }

@@ -14,11 +14,11 @@ type MetricCellFormatter = fn(&NodeMetricsJson) -> Option<String>;
 /// The metrics in causal order, from the machine upwards.
 const METRIC_ROWS: [(&str, MetricCellFormatter); 6] = [
     ("VM", |metrics| metrics.vm.map(|vm| vm.to_string())),
-    ("steal", |metrics| metrics.steal_percent.map(format_percent)),
-    ("memory free", |metrics| metrics.memory_available_percent.map(format_percent)),
-    ("fsync p99", |metrics| metrics.fsync_p99_ms.map(format_ms)),
-    ("commit p99", |metrics| metrics.commit_p99_ms.map(format_ms)),
-    ("/readyz took", |metrics| metrics.apiserver_took_ms.map(format_ms)),
+    ("CPU steal", |metrics| metrics.steal_percent.map(format_percent)),
+    ("memory available", |metrics| metrics.memory_available_percent.map(format_percent)),
+    ("WAL fsync p99", |metrics| metrics.fsync_p99_ms.map(format_ms)),
+    ("backend commit p99", |metrics| metrics.commit_p99_ms.map(format_ms)),
+    ("/readyz latency", |metrics| metrics.apiserver_took_ms.map(format_ms)),
 ];
 
 /// Renders a row for every metric that is known for any node.
@@ -32,7 +32,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
         return placeholder("figures");
     }
     let content = html! {
-        div.scroll tabindex="0" role="group" aria-label="Figures by node" {
+        div.scroll tabindex="0" role="group" aria-label="Metrics by node" {
             table.grid {
                 thead { tr { th scope="col" { "figure" } @for node in nodes { th scope="col" { (node) } } } }
                 tbody {
@@ -42,7 +42,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                             @for node in nodes {
                                 @match value_of(node, *metric) {
                                     Some(text) => td { (text) },
-                                    None => td title="not known" { "?" },
+                                    None => td title="unknown" { "?" },
                                 }
                             }
                         }
@@ -51,7 +51,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             }
         }
     };
-    live_details("figures", &html! { "Figures " span.quiet { "of every node" } }, &content)
+    live_details("figures", &html! { "Metrics " span.quiet { "by node" } }, &content)
 }
 
 fn format_percent(value: f64) -> String {

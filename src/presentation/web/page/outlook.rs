@@ -14,7 +14,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let Some(history) = ctx.history else { return placeholder("outlook") };
     let now_ms = ctx.age.as_of_ms;
     html! {
-        section #outlook data-live="" aria-label="Before and ahead" {
+        section #outlook data-live="" aria-label="Last outage and upcoming risks" {
             (last_outage(history.last_outage.as_deref(), ctx))
             (next_certificate(ctx.state, now_ms))
             (next_risk(ctx.state))
@@ -29,15 +29,15 @@ fn fact_card(heading: &str, value: &Markup, detail: &Markup) -> Markup {
 fn last_outage(report: Option<&IncidentReport>, ctx: &PageContext<'_>) -> Markup {
     const HEADING: &str = "Last outage";
     let Some(report) = report else {
-        return fact_card(HEADING, &html! { "None" }, &html! { "The journal has no outage." });
+        return fact_card(HEADING, &html! { "None" }, &html! { "No outages recorded." });
     };
     let value = html! {
         (components::ago(report.began_ms, ctx.age, ctx.live)) " ago"
-        @if report.outage_ms > 0 { ", for " (components::duration(Duration::from_millis(report.outage_ms))) }
+        @if report.outage_ms > 0 { ", lasted " (components::duration(Duration::from_millis(report.outage_ms))) }
     };
     let detail = html! {
-        @if let Some(root) = &report.root { "The cause was: " (scoped_title(&root.finding, [root.scope.as_str()])) ". " }
-        a href=(urls::incident(&report.cluster, &report.incident)) { "Report of " (report.incident) }
+        @if let Some(root) = &report.root { "Root cause: " (scoped_title(&root.finding, [root.scope.as_str()])) ". " }
+        a href=(urls::incident(&report.cluster, &report.incident)) { "Incident report " (report.incident) }
     };
     fact_card(HEADING, &value, &detail)
 }
@@ -48,16 +48,17 @@ fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
     let Some((until_ms, node)) = expiries.min() else { return html! {} };
     let value = match until_ms.saturating_sub(now_ms) {
         ..=0 => "Expired".to_owned(),
-        1..DAY_MS => "Expires within a day".to_owned(),
+        1..DAY_MS => "Expires within 24 hours".to_owned(),
         left_ms => format!("Expires in {}", components::pluralize(left_ms / DAY_MS, "day")),
     };
-    let detail = html! { "On " (node) ", valid until " (components::date(until_ms)) "." };
-    fact_card("Next API server certificate", &html! { (value) }, &detail)
+    let detail =
+        html! { "The certificate on " (node) " has the earliest expiry date, " (components::date(until_ms)) "." };
+    fact_card("API server certificate", &html! { (value) }, &detail)
 }
 
 /// The first risk that the headline does not name, or else the first advice.
 fn next_risk(state: &ClusterStateJson) -> Markup {
-    const HEADING: &str = "Next risk";
+    const HEADING: &str = "Top risk";
     let of_class = |class: Severity| state.findings.iter().filter(move |finding| finding.class == class.name());
     let title_of = |finding: &OpenFindingJson| {
         let same_rule = state.findings.iter().filter(|open| open.key.finding == finding.key.finding);
@@ -65,10 +66,14 @@ fn next_risk(state: &ClusterStateJson) -> Markup {
     };
     let risks = of_class(Severity::Risk).filter(|finding| !state.headline.sentence.contains(&title_of(finding)));
     let Some(first) = risks.chain(of_class(Severity::Advice)).next() else {
-        let none = if of_class(Severity::Risk).next().is_some() { "No other" } else { "None known" };
-        return fact_card(HEADING, &html! { (none) }, &html! { code { "defib audit" } " looks at the settings, too." });
+        let none = if of_class(Severity::Risk).next().is_some() { "No other risks" } else { "None detected" };
+        return fact_card(
+            HEADING,
+            &html! { (none) },
+            &html! { code { "defib audit" } " also checks the cluster's configuration." },
+        );
     };
-    let detail = html! { a href={ "/findings#" (first.key.finding) } { "What you can do about it" } };
+    let detail = html! { a href={ "/findings#" (first.key.finding) } { "How to fix it" } };
     fact_card(HEADING, &html! { span.long { (components::capitalize(&title_of(first))) } }, &detail)
 }
 

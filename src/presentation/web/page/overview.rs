@@ -28,7 +28,7 @@ fn section(tabs: &[ClusterTab], days: &DaysByCluster, age: PageAge, live: bool) 
     let mut sorted: Vec<&ClusterTab> = tabs.iter().collect();
     sorted.sort_by(|a, b| (b.level.urgency(), &a.name).cmp(&(a.level.urgency(), &b.name)));
     html! {
-        section #overview data-live="" aria-label="Clusters, the worst first" {
+        section #overview data-live="" aria-label="Clusters by severity" {
             h1.title aria-live="polite" { (level_summary(tabs)) }
             ul.overview {
                 @for tab in sorted { li class=(tab.level) { (cluster_row(tab, days.get(&tab.name), age, live)) } }
@@ -45,7 +45,7 @@ fn cluster_row(tab: &ClusterTab, recent_days: Option<&Vec<DailyUptime>>, age: Pa
             span.what {
                 span.sentence { (tab.sentence) }
                 @if let Some(cause) = &tab.cause {
-                    " " span.quiet { "Cause: " (components::inline_code(cause)) }
+                    " " span.quiet { b { "Root cause " } (components::inline_code(cause)) }
                 }
             }
             @if let Some(since) = unhealthy_since {

@@ -3,24 +3,32 @@
 use defib_engine::action::{self, ActionClass};
 use defib_engine::interface::command::RecoveryPlan;
 
-const NOTHING_TO_UNDO: &str = "There is nothing to undo: it changes no setting and no data.";
-const REBOOT_UNDO: &str = "No. The node is down until it has started again. Nothing on its disks is erased.";
+const NOTHING_TO_UNDO: &str = "Nothing to undo. No settings or data are changed.";
+const REBOOT_UNDO: &str = "No. The node is down until it has rebooted. No data on its disks is erased.";
 
 /// Each action's step prefix, title, and whether it can be undone.
 const ACTION_TEXTS: [(&str, &str, &str); 13] = [
-    ("collect-evidence", "Save the logs of {node}", "There is nothing to undo: it only reads."),
+    ("collect-evidence", "Collect logs from {node}", "Nothing to undo. This action is read-only."),
     ("restart-service", "Restart the kubelet on {node}", NOTHING_TO_UNDO),
     ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
     ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
     ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
-    ("reclaim-space", "Free space in etcd", "No. Old revisions of keys are deleted. defib saves a snapshot first."),
-    ("move-leader", "Move etcd's leader away from {node}", NOTHING_TO_UNDO),
-    ("replace-member", "Erase {node} and let it join etcd again", "No. The node's data is erased for good."),
+    (
+        "reclaim-space",
+        "Reclaim space in etcd",
+        "No. Compaction deletes old key revisions. defib saves a snapshot first.",
+    ),
+    ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
+    ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
     ("reboot-node", "Reboot {node}", REBOOT_UNDO),
-    ("start-vm", "Start the VM of {node}", "Yes. You can shut the VM down again."),
-    ("resume-vm", "Resume the VM of {node}", "Yes. You can pause the VM again."),
-    ("reset-vm", "Reset the VM of {node}", "No. The VM stops at once, and loses what it has not written to its disks."),
-    ("prioritise-vm", "Give {node} more CPU time", "Yes. One command restores the old value."),
+    ("start-vm", "Start {node}'s VM", "Yes. You can shut the VM down again."),
+    ("resume-vm", "Resume {node}'s VM", "Yes. You can pause the VM again."),
+    (
+        "reset-vm",
+        "Reset {node}'s VM",
+        "No. The VM stops immediately and loses any data that is not yet written to disk.",
+    ),
+    ("prioritise-vm", "Raise {node}'s CPU priority", "Yes. One command restores the previous value."),
 ];
 
 /// What a plan does.

@@ -56,28 +56,28 @@ pub(in super::super) fn page(
     let main = html! {
         div.narrow {
             div.intro {
-                h1.title { "Recovery of " (watched.name) }
+                h1.title { "Recover " (watched.name) }
                 p { (components::level_symbol(headline.state)) " " (headline.sentence) }
-                @if let Some(label) = options_label(options) { p.warning { "As it would be " (label) "." } }
+                @if let Some(label) = options_label(options) { p.warning { "This preview shows what would run " (label) "." } }
             }
-            section #recommended.card aria-label="What defib recommends" {
+            section #recommended.card aria-label="Recommended action" {
                 @match (preview, first) {
                     (Err(reason), _) => p.warning { (reason) },
                     (_, Some(first)) => (review.top_card(first, plans)),
                     _ => {
-                        h2.deed { "defib recommends no action" }
-                        p { "No playbook repairs what defib sees now." }
+                        h2.deed { "No recommended action" }
+                        p { "No playbook applies to the cluster's current state." }
                     }
                 }
             }
             @if !manual_steps.is_empty() {
-                section #by-hand.card { h2 { "What you can do yourself" } (components::steps(manual_steps)) }
+                section #by-hand.card { h2 { "Manual steps" } (components::steps(manual_steps)) }
             }
             div.folds {
-                (review.collapsed_plans("called", "more for what is wrong now", &triggered))
-                (review.collapsed_plans("others", "more, which no open finding calls for", &untriggered))
+                (review.collapsed_plans("called", "Other actions for the current problem", &triggered))
+                (review.collapsed_plans("others", "Actions unrelated to any open finding", &untriggered))
             }
-            p { a href=(urls::cluster(&watched.name)) { "Back, touch nothing" } }
+            p { a href=(urls::cluster(&watched.name)) { "Cancel" } }
         }
     };
     layout::render_page("recovery", tabs, Some((watched, config.mode)), age, None, &main)
@@ -113,17 +113,17 @@ impl RecoveryPage<'_> {
             .filter(|sibling| sibling.playbook == plan.playbook && sibling.node != plan.node && sibling.would_run());
         let siblings: Vec<&str> = siblings.map(|sibling| sibling.node.as_str()).collect();
         html! {
-            p.label { @if plan.would_run() { "defib recommends" } @else { "Nothing can run now. The nearest action:" } }
+            p.label { @if plan.would_run() { "Recommended action" } @else { "No playbook can run now. Closest match:" } }
             h2.deed { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
             (self.action_area((index, plan), true))
             @if plan.would_run() && self.token.is_some() && !siblings.is_empty() {
                 p.quiet {
-                    "This repairs only " (plan.node) ". It could also run on " (siblings.join(", "))
-                    ": if the cluster is not healthy afterwards, come back to this page."
+                    "This repairs only " (plan.node) ". The playbook can also run on " (siblings.join(", "))
+                    ". If the cluster is still unhealthy afterward, return to this page."
                 }
             }
-            (details("checks", &html! { (plan.check_results.passed.len()) " safety checks passed" }, &passed_checks(plan)))
+            (details("checks", &html! { "Passed safety checks (" (plan.check_results.passed.len()) ")" }, &passed_checks(plan)))
         }
     }
 
@@ -139,7 +139,7 @@ impl RecoveryPage<'_> {
                 }
             }
         };
-        html! { @if !plans.is_empty() { section { (details(id, &html! { (plans.len()) " " (heading) }, &content)) } } }
+        html! { @if !plans.is_empty() { section { (details(id, &html! { (heading) " (" (plans.len()) ")" }, &content)) } } }
     }
 
     /// Renders why the plan applies, what it does, whether it can be undone, and what blocks it.
@@ -149,13 +149,14 @@ impl RecoveryPage<'_> {
             dl.facts {
                 @if let Some(key) = &plan.trigger {
                     @let node = key.subject.node().map_or("", String::as_str);
-                    dt { "Why" } dd { (components::capitalize(&finding_title(key.rule, &[node]))) "." }
+                    dt { "Reason" } dd { (components::capitalize(&finding_title(key.rule, &[node]))) "." }
                 }
-                dt { "What it does" } dd { @for effect in effects { (components::inline_code(&components::capitalize(effect))) ". " } }
+                dt { "Effect" } dd { @for effect in effects { (components::inline_code(&components::capitalize(effect))) ". " } }
                 dt { "Can it be undone?" } dd { (components::inline_code(&undo.join(" "))) }
                 @if !plan.proof.is_sufficient() {
                     dt { "Unproven" }
-                    dd.warning { "It was tested only in simulation, never on a real etcd, kubelet and API server." }
+                    dd.warning { "This playbook has been tested only in simulation, not against a real etcd, kubelet \
+                                  and API server." }
                 }
                 @if !plan.would_run() {
                     dt { "Blocked by" }
@@ -178,7 +179,8 @@ impl RecoveryPage<'_> {
             }
             (true, None, _) if recommended && self.options == RecoverOptions::default() => html! {
                 div.shell {
-                    p { b { "To start it, run this on defib's host. " } "It shows the plan, and asks first." }
+                    p { b { "To start the repair, run this command on the defib host. " } "It shows the plan and \
+                        asks for confirmation." }
                     (components::command(&self.context.command("defib recover"), true))
                     (forms::read_only_notice())
                 }
@@ -187,11 +189,11 @@ impl RecoveryPage<'_> {
             (false, _, Some(needed)) => html! {
                 p {
                     a.button href={ (urls::recovery(self.cluster)) (needed.query_string()) } {
-                        "Review it " (options_label(needed).unwrap_or_default())
+                        "Review " (options_label(needed).unwrap_or_default())
                     }
                 }
             },
-            (false, _, None) => html! { p.quiet { "Blocked: no button can pass these checks." } },
+            (false, _, None) => html! { p.quiet { "These checks cannot be overridden from the dashboard." } },
         }
     }
 
@@ -220,8 +222,8 @@ fn passed_checks(plan: &RecoveryPlan) -> Markup {
             }
         }
         p.quiet {
-            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Limits: " (plan.limits)
-            ". Success: " (plan.verify) "."
+            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Rate limits: " (plan.limits)
+            ". Verification: " (plan.verify) "."
         }
     }
 }
@@ -230,9 +232,9 @@ fn passed_checks(plan: &RecoveryPlan) -> Markup {
 fn options_label(options: RecoverOptions) -> Option<&'static str> {
     match (options.waive_for, options.pass_limits) {
         (false, false) => None,
-        (true, false) => Some("without waiting"),
-        (false, true) => Some("past the limits"),
-        (true, true) => Some("without waiting and past the limits"),
+        (true, false) => Some("without the waiting period"),
+        (false, true) => Some("without rate limits"),
+        (true, true) => Some("without the waiting period or rate limits"),
     }
 }
 

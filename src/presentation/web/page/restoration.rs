@@ -8,5 +8,5 @@ use super::{PageContext, live_details, placeholder};
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let Some(plan) = &ctx.state.restore_plan else { return placeholder("restoration") };
     let content = html! { pre tabindex="0" { (plan.render_lines(wall_clock::format_date_time).join("\n")) } };
-    live_details("restoration", &html! { "If quorum cannot come back: restore etcd" }, &content)
+    live_details("restoration", &html! { "Restore etcd if quorum cannot be recovered" }, &content)
 }

@@ -27,7 +27,7 @@ const MAX_MARKERS: usize = 24;
 
 pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let content = html! {
-        nav.windows aria-label="How far back" {
+        nav.windows aria-label="Time range" {
             @for window in TimeWindow::ALL {
                 a href={ (urls::cluster(&ctx.watched.name)) "?window=" (window.name()) }
                     aria-current=(window == ctx.window) { (window.name()) }
@@ -35,10 +35,10 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
         }
         @match ctx.strip_rows {
             Ok(rows) => (render_strips(ctx, rows)),
-            Err(error) => p.warning { "? The journal cannot be read: " (error) },
+            Err(error) => p.warning { "? Cannot read the journal: " (error) },
         }
     };
-    live_section("strips", "Over time", &content)
+    live_section("strips", "Health history", &content)
 }
 
 /// Returns how far back the strips go. In the automatic window, the current problem fills most of their width.
@@ -93,7 +93,7 @@ fn render_strips(ctx: &PageContext<'_>, rows: &[RecordRow]) -> Markup {
             @if !actions.is_empty() { (draw_markers(&actions, from_ms, now_ms)) }
             p.axis {
                 span { (wall_clock::format_time(from_ms)) }
-                span.span { " the last " (components::duration(components::time_between(from_ms, now_ms))) " " }
+                span.span { " last " (components::duration(components::time_between(from_ms, now_ms))) " " }
                 span { (wall_clock::format_time(now_ms)) }
             }
         }
@@ -149,11 +149,11 @@ fn tooltip(period: &LevelPeriod) -> String {
     let from = wall_clock::format_time(period.from_ms);
     let until = wall_clock::format_time(period.until_ms);
     let length = HumanDuration(components::time_between(period.from_ms, period.until_ms));
-    format!("{} {from} to {until}, {length}", level_name(period.level))
+    format!("{} from {from} to {until} ({length})", level_name(period.level))
 }
 
-fn level_name(level: Option<HealthLevel>) -> &'static str {
-    level.map_or("not observed", HealthLevel::name)
+fn level_name(level: Option<HealthLevel>) -> String {
+    level.map_or("not monitored", HealthLevel::title).to_lowercase()
 }
 
 /// A strip as a sentence, for screen readers.

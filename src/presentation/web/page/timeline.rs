@@ -29,7 +29,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     let entries = build_entries(ctx.records);
     let content = html! {
         @if entries.is_empty() {
-            p.quiet { "Nothing yet." }
+            p.quiet { "No events yet." }
         } @else {
             ol.timeline {
                 @for entry in entries.iter().rev().take(MAX_LINES) {
@@ -42,11 +42,11 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                     }
                 }
             }
-            p.quiet { "All of it: " code { "defib history" } }
+            p.quiet { "For the full history, run " code { "defib history" } }
         }
     };
-    let newest = entries.last().map(|entry| html! { " " span.quiet { "last at " (components::time(entry.at_ms)) } });
-    live_details("timeline", &html! { "What happened" (newest.unwrap_or_default()) }, &content)
+    let newest = entries.last().map(|entry| html! { " " span.quiet { "latest at " (components::time(entry.at_ms)) } });
+    live_details("timeline", &html! { "Events" (newest.unwrap_or_default()) }, &content)
 }
 
 /// The lines for these rows. The rows are newest first, the lines oldest first.

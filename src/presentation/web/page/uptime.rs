@@ -41,8 +41,8 @@ impl DayBar {
         match self {
             DayBar::Healthy => ("well", "no outage"),
             DayBar::Outage => ("outage", "outage"),
-            DayBar::PartlyObserved => ("partly", "partly watched"),
-            DayBar::Unobserved => ("gap", "not watched"),
+            DayBar::PartlyObserved => ("partly", "partly monitored"),
+            DayBar::Unobserved => ("gap", "not monitored"),
         }
     }
 }
@@ -56,13 +56,13 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
         section #days data-live="" aria-labelledby="days-heading" {
             div.top {
                 div {
-                    h2 #days-heading { "Uptime" @if let Some(vip) = &ctx.watched.vip { " at " (vip) } }
+                    h2 #days-heading { "Uptime" @if let Some(vip) = &ctx.watched.vip { " of " (vip) } }
                     p.quiet {
                         @if watched > 0.0 {
-                            @if outage > 0.0 { (minutes(outage)) " of outage" } @else { "No outage" }
-                            " in the " (minutes(watched)) " that defib watched."
+                            @if outage > 0.0 { (minutes(outage)) " of downtime" } @else { "No downtime" }
+                            " in " (minutes(watched)) " of monitoring."
                         } @else {
-                            "defib counts the first minute now."
+                            "No data yet. Uptime is updated every minute."
                         }
                     }
                 }
@@ -117,7 +117,7 @@ fn tooltip(number: i64, bar: DayBar, day: Option<&DailyUptime>) -> String {
     match (bar, day) {
         (DayBar::Outage, Some(day)) => format!("{date}: outage for {}", minutes(day.outage_minutes)),
         (DayBar::PartlyObserved, Some(day)) => {
-            format!("{date}: no outage in the {} watched", minutes(day.watched_minutes))
+            format!("{date}: no outage in {} of monitoring", minutes(day.watched_minutes))
         }
         _ => format!("{date}: {}", bar.class_and_label().1),
     }
