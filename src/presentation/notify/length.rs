@@ -1,7 +1,7 @@
 //! Fits a notification on a phone's screen. `receiver` applies this to everything that it sends.
 //!
-//! A line's first words determine its importance. Commands are never cut, and the next step is either whole or replaced,
-//! because its last sentence may be a warning.
+//! A line's first words determine its importance. Commands are never cut, and the next step is either whole or
+//! replaced, because its last sentence may be a warning.
 
 use defib_journal::NoticeBody;
 

@@ -39,8 +39,8 @@ fn split_title(notice: &NoticeBody) -> (&str, Option<&str>) {
     title.split_once(CAUSE_SEPARATOR).map_or((title, None), |(state, cause)| (state, Some(cause)))
 }
 
-/// Returns the lines of all clusters except their steps. A line that all clusters share appears once, and any other line
-/// starts with its cluster. If the root causes differ, they move from the titles into the text.
+/// Returns the lines of all clusters except their steps. A line that all clusters share appears once, and any other
+/// line starts with its cluster. If the root causes differ, they move from the titles into the text.
 fn merge_lines(group: &[NoticeBody], same_cause: bool) -> Vec<String> {
     let is_shared = |line: &str| group.iter().all(|notice| notice.text.lines().any(|other| other == line));
     let (mut shared, mut own) = (Vec::new(), Vec::new());

@@ -242,7 +242,7 @@ async fn send_with_retry(
             Err(error) => error,
         };
         if error.is_permanent(receiver.kind) {
-            return tracing::error!(to = receiver.name, key = notice.key, %error, "the receiver rejected the notification");
+            return tracing::error!(to = receiver.name, key = notice.key, %error, "the notification was rejected");
         }
         // An HTML page or an error body means that nothing was delivered, so neither counts here.
         if matches!(error, SendError::Unconfirmed { cause: ResponseError::UnexpectedBody(_), .. }) {
