@@ -137,7 +137,7 @@ tests:
   - name: a rehearsal alerts nobody
     interval: 15s
     input_series:
-      - { series: 'defib_simulator{instance="a"}', values: '1x80' }
+      - { series: 'defib_model{instance="a"}', values: '1x80' }
       - { series: 'defib_heartbeat_timestamp_seconds{instance="a"}', values: '7x80' }
       - { series: 'defib_cluster_state{instance="a",cluster="model",state="outage"}', values: '1x80' }
       - { series: 'defib_incident{instance="a",cluster="model",root="vip-lost"}', values: '_x8 1x80' }

@@ -7,24 +7,24 @@ groups:
   - name: defib
     rules:
       # One series for each incident, with the severity of its alert. An incident is critical while the cluster has an outage. Otherwise it
-      # is a warning after 5 minutes. A rehearsal (`defib_simulator`) alerts nobody.
+      # is a warning after 5 minutes. A rehearsal (`defib_model`) alerts nobody.
       - record: defib:incident
         expr: >-
           defib_incident == 1 and on (cluster) defib_cluster_state{state="outage"} == 1
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         labels: { severity: critical }
       - record: defib:incident
         expr: >-
           defib_incident == 1 and defib_incident offset 5m == 1
           unless on (cluster) defib_cluster_state{state="outage"} == 1
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         labels: { severity: warning }
 
       - alert: ControlPlaneOutage
         expr: >-
           defib_cluster_state{state="outage"} == 1
           unless on (cluster) defib_incident == 1
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -36,7 +36,7 @@ groups:
         expr: >-
           defib_cluster_state{state="unknown"} == 1
           unless on (cluster) defib_incident == 1
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -48,7 +48,7 @@ groups:
       - alert: DefibActionDidNotHelp
         expr: >-
           increase(defib_runs_total{state=~"failed|came-back"}[15m]) > 0
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.cluster }}: a defib repair did not fix the problem"
@@ -58,7 +58,7 @@ groups:
       - alert: HypervisorHostCpuHigh
         expr: >-
           defib_host_cpu_percent > 80
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -70,7 +70,7 @@ groups:
       - alert: HypervisorHostMemoryHigh
         expr: >-
           defib_host_memory_percent > 80
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -81,7 +81,7 @@ groups:
       - alert: DefibSafetyNetBroken
         expr: >-
           defib_finding{finding=~"safety-net-broken|backup-failed|backup-stale|playbook-not-allowed"} == 1
-          unless on (instance) defib_simulator == 1
+          unless on (instance) defib_model == 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -93,7 +93,7 @@ groups:
       - alert: DefibDoesNotWatch
         expr: >-
           time() - last_over_time(defib_heartbeat_timestamp_seconds[1h]) > 60
-          unless on (instance) last_over_time(defib_simulator[1h]) == 1
+          unless on (instance) last_over_time(defib_model[1h]) == 1
           or absent_over_time(defib_heartbeat_timestamp_seconds[1h])
         for: 1m
         labels: { severity: critical }

@@ -43,7 +43,7 @@ const HOST_MEMORY: &str = "defib_host_memory_percent";
 const HOST_CPU: &str = "defib_host_cpu_percent";
 const HEARTBEAT: &str = "defib_heartbeat_timestamp_seconds";
 const BUILD_INFO: &str = "defib_build_info";
-const SIMULATED: &str = "defib_simulator";
+const SIMULATED: &str = "defib_model";
 
 /// Histogram bounds in seconds, with their labels: from a cached loopback connection to the longest timeout.
 const DURATION_BUCKETS: [(f64, &str); 12] = [

@@ -211,7 +211,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     let page = get("/clusters/model");
     let metrics = get("/metrics");
     assert!(page.contains("id=\"model\"") && page.contains("MODEL model"), "{page}");
-    assert!(metrics.contains("\ndefib_simulator 1\n"), "{metrics}");
+    assert!(metrics.contains("\ndefib_model 1\n"), "{metrics}");
 }
 
 #[test]

@@ -70,11 +70,11 @@ fn lists_all_configured_probes() {
         "cp1 Direct certificates",
         "cp1 Direct etcd.leaders",
         "vip Vip vip",
-        "own Own credentials",
-        "own Own safety-nets",
+        "own Local credentials",
+        "own Local safety-nets",
         "own Direct workers",
         "own Direct etcd.workloads",
-        "canary 127.0.0.1:9 Outside canary",
+        "canary 127.0.0.1:9 External canary",
     ];
     assert_eq!(probe_names(&observer), all_probes);
     let clients = &observer.clients;
@@ -98,8 +98,8 @@ fn lists_all_configured_probes() {
         "cp1 Talos talos.identity",
         "cp1 Direct certificates",
         "vip Vip vip",
-        "own Own credentials",
-        "own Own safety-nets",
+        "own Local credentials",
+        "own Local safety-nets",
     ];
     assert_eq!(probe_names(&observer), through_talos);
 
@@ -110,7 +110,7 @@ fn lists_all_configured_probes() {
         "cp1 Direct apiserver",
         "cp1 Direct certificates",
         "vip Vip vip",
-        "own Own safety-nets",
+        "own Local safety-nets",
     ];
     assert_eq!(probe_names(&observer), without_credentials);
     assert!(observer.clients.talos("home", "cp1").is_none());

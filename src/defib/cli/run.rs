@@ -15,7 +15,7 @@ use crate::compose;
 use crate::daemon::{self, DaemonError, DaemonExit};
 
 /// Warnings, and the state of each cluster whenever it changes.
-const DEFAULT_LOG_FILTER: &str = "warn,crate::state=info";
+const DEFAULT_LOG_FILTER: &str = "warn,defib::state=info";
 
 pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
     let unreadable = credentials::report_credential_faults(&config);

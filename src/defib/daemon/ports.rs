@@ -188,7 +188,7 @@ impl<O> DaemonPorts<O> {
         let settings = self.hub.settings();
         let Some(watched) = settings.clusters.iter().find(|entry| entry.name == *cluster) else { return };
         let headline = api::build_headline(watched.text_context(settings.mode), Some(status));
-        tracing::info!(target: "crate::state", "{cluster}: {}", defib_presentation::report::line::state_line(&headline));
+        tracing::info!(target: "defib::state", "{cluster}: {}", defib_presentation::report::line::state_line(&headline));
     }
 
     /// Writes a batch without waiting for its acknowledgement.
