@@ -10,9 +10,10 @@ use defib_engine::diagnosis::{self, DiagnosisRule};
 
 pub(crate) fn write_causes(page: &mut String) {
     page.push_str(
-        "\nEach [finding](findings.md) is about one part, and says how that part is unhealthy. Which finding can explain which follows \
-         from that. [How defib finds the root](../diagnosis.md#how-defib-finds-the-root) explains the words.\n\n\
-         ## Parts\n\n| part | always needs | needs directly | needs to live | a node's fault counts for the cluster on | findings |\n|---|---|---|---|---|---|\n",
+        "\nEach [finding](findings.md) has a component and a failure mode, which determine its possible causes. See \
+         [How defib finds the root cause](../diagnosis.md#how-defib-finds-the-root-cause).\n\n## Components\n\n| \
+         component | transitive dependencies | direct dependencies | needed to keep running | affects the cluster if \
+         it fails on | findings |\n|---|---|---|---|---|---|\n",
     );
     for row in COMPONENTS {
         let needs = [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::Liveness].map(|kind| {
@@ -23,7 +24,7 @@ pub(crate) fn write_causes(page: &mut String) {
         let reach = match row.fault_scope {
             FaultScope::AnyNode => "any node",
             FaultScope::Majority => "most nodes",
-            FaultScope::VipHolder => "the last holder",
+            FaultScope::VipHolder => "the node that last held the VIP",
         };
         let findings = all_rules().filter(|rule| rule.component == row.component);
         let findings = Vec::from_iter(
@@ -31,7 +32,7 @@ pub(crate) fn write_causes(page: &mut String) {
         );
         let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), findings.join(", "));
     }
-    page.push_str("\n## Exceptions\n\n| cause | effect | explains it | why |\n|---|---|---|---|\n");
+    page.push_str("\n## Overrides\n\n| cause | effect | applies | reason |\n|---|---|---|---|\n");
     for row in LINK_OVERRIDES {
         let causes = join_names(row.causes.iter().copied());
         let effects = join_names(row.effects.iter().copied());
@@ -42,7 +43,10 @@ pub(crate) fn write_causes(page: &mut String) {
             row.rationale
         );
     }
-    page.push_str("\n## Every link\n\nThe findings that can explain each finding. While defib is cut off, `observer-isolated` explains them, too.\n");
+    page.push_str(
+        "\n## Possible causes by finding\n\n`observer-isolated` is also a possible cause while defib has \
+        no network connectivity.\n",
+    );
     for rule in all_rules() {
         let _ = write!(page, "\n### {}\n\n", rule.name);
         let causes =
@@ -69,14 +73,14 @@ fn join_names(rules: impl Iterator<Item = &'static DiagnosisRule>) -> String {
 
 fn describe_failure_mode(mode: FailureMode) -> &'static str {
     match mode {
-        FailureMode::Invalid => "wrong",
-        FailureMode::Unavailable => "away",
-        FailureMode::Exited => "dead",
-        FailureMode::Unresponsive => "silent",
-        FailureMode::Exhausted => "short",
+        FailureMode::Invalid => "invalid",
+        FailureMode::Unavailable => "unavailable",
+        FailureMode::Exited => "exited",
+        FailureMode::Unresponsive => "unresponsive",
+        FailureMode::Exhausted => "exhausted",
         FailureMode::Slow => "slow",
-        FailureMode::SymptomOnly => "aside",
-        FailureMode::Standalone => "apart",
+        FailureMode::SymptomOnly => "symptom only",
+        FailureMode::Standalone => "standalone",
     }
 }
 
@@ -84,6 +88,6 @@ fn describe_link(link: CausalLink) -> &'static str {
     match link {
         CausalLink::Always => "always",
         CausalLink::IfEarlier => "if it began first",
-        CausalLink::IfRecent => "if it began first, and is fresh or grave",
+        CausalLink::IfRecent => "if it began first and is recent or severe",
     }
 }

@@ -22,6 +22,8 @@ use architecture::SourceFile;
 use defib_engine::diagnosis;
 use defib_engine::safety::proof::PlaybookProof;
 
+const SAFETY_DESIGN_DOC: &str = "docs/development/safety-design.md";
+
 #[test]
 fn every_engine_output_has_a_scenario() -> Result<(), String> {
     let scenarios = read_scenarios()?;
@@ -82,15 +84,17 @@ fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
 
 #[test]
 fn every_safety_claim_links_to_an_existing_test() -> Result<(), String> {
-    let page = read_file(&repo_root().join("docs/safety.md"))?;
+    let page = read_file(&repo_root().join(SAFETY_DESIGN_DOC))?;
     let claims = page.split("\n### ").skip(1).map(|claim| claim.split("\n## ").next().unwrap_or_default());
     let claims: Vec<&str> = claims.collect();
     assert!(claims.len() >= 9, "only {} claims were found", claims.len());
     let problems: Vec<String> = claims.iter().flat_map(|claim| claim_link_problems(claim)).collect();
-    assert!(problems.is_empty(), "docs/safety.md:\n{}", problems.join("\n"));
-    for bad in
-        ["1. Bold", "1. Gone\n[x](../tests/gone.txt)", "1. Renamed\n[`no_such_test_name`](../tests/crash/main.rs)"]
-    {
+    assert!(problems.is_empty(), "{SAFETY_DESIGN_DOC}:\n{}", problems.join("\n"));
+    for bad in [
+        "1. Bold",
+        "1. Gone\n[x](../../tests/gone.txt)",
+        "1. Renamed\n[`no_such_test_name`](../../tests/crash/main.rs)",
+    ] {
         assert_eq!(claim_link_problems(bad).len(), 1, "{bad:?} is accepted");
     }
     Ok(())
@@ -100,8 +104,8 @@ fn every_safety_claim_links_to_an_existing_test() -> Result<(), String> {
 fn claim_link_problems(claim: &str) -> Vec<String> {
     let title = claim.lines().next().unwrap_or_default();
     let links: Vec<(&str, &str)> = claim
-        .split("](../")
-        .zip(claim.split("](../").skip(1))
+        .split("](../../")
+        .zip(claim.split("](../../").skip(1))
         .map(|(before, after)| {
             let name = before.rsplit('[').next().unwrap_or_default();
             (name, after.split(')').next().unwrap_or_default())

@@ -6,7 +6,7 @@ use std::fmt;
 use super::answer::DiagnosisGrade;
 
 /// The header of the case table.
-const TABLE_HEADER: &str = "| kind | cases | right | wrong | unknown | new to defib | right at the first try |";
+const TABLE_HEADER: &str = "| kind | cases | correct | wrong | unknown | new to defib | correct on first run |";
 
 /// The results of the cases by kind, and of each generator.
 #[derive(Default)]
@@ -65,7 +65,7 @@ impl DiagnosisScore {
             .generators
             .iter()
             .map(|(generator, plays, correct)| format!("| {generator} | {plays} | {correct} |\n"));
-        format!("| judge | plays | right root |\n|---|---|---|\n{}", String::from_iter(rows))
+        format!("| generator | runs | correct |\n|---|---|---|\n{}", String::from_iter(rows))
     }
 }
 
