@@ -1,6 +1,6 @@
 # Reference for every key in defib.yaml. A test loads this file with defib's own parser.
 #
-# A minimal configuration needs only `clusters` with a `name`, `nodes` and one credential. See docs/configuration.md
+# A minimal configuration needs only `clusters` with a `name`, `nodes` and one credential. See docs/kubeadm.md
 # for a short example, or generate one with `defib init --talosconfig FILE`. Copy any other sections you need from
 # this file.
 #

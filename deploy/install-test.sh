@@ -95,9 +95,9 @@ done
 booted=yes
 on_machine 'cp /mnt/* . && ! command -v openssl'
 
-step "installing the package and running the first check, following README.md"
+step "installing the package and running the first check, following docs/installation.md"
 began=$SECONDS
-on_machine "$(commands_of README.md '## Install')" 2>&1 | tee "$work/printed"
+on_machine "$(commands_of docs/installation.md '## Debian package')" 2>&1 | tee "$work/printed"
 expect "HEALTHY"
 [ $((SECONDS - began)) -lt 300 ]
 
@@ -109,7 +109,7 @@ on_machine '
   for _ in $(seq 100); do if (: > /dev/tcp/127.0.0.1/9999) 2> /dev/null; then exit; fi; sleep 0.1; done; false'
 on_machine 'cp defib.yaml first.yaml'
 # Run the documented commands, with the local inbox in place of ntfy.sh.
-on_machine "$(commands_of docs/configuration.md '## Notifications' | grep -E '^(echo|defib) ' \
+on_machine "$(commands_of docs/notifications.md '## Try it without a cluster' | grep -E '^(echo|defib) ' \
   | sed 's,https://ntfy.sh/TOPIC,http://127.0.0.1:9999/topic,')" > "$work/report" 2>&1 || { cat "$work/report" >&2; exit 1; }
 on_machine 'mv first.yaml defib.yaml'
 kill "$phone"
@@ -118,8 +118,8 @@ expect "recovered after"
 cp "$work/report" "$work/printed"
 expect "## Timeline (UTC)"
 
-step "installing the service, following docs/configuration.md"
-# Use the same file names and locations as README.md.
+step "installing the service, following docs/installation.md"
+# Use the same file names and locations as docs/talos.md.
 on_machine '
   mkdir pki
   mv kubeconfig pki/
@@ -127,7 +127,7 @@ on_machine '
   rm defib.yaml
   defib init --talosconfig defib-talosconfig --kubeconfig pki/kubeconfig
 '
-on_machine "$(commands_of docs/configuration.md '## Install as a service' | sed '$d')"
+on_machine "$(commands_of docs/installation.md '## systemd service' | sed '$d')"
 # The last command shows the state, which is unknown until defib has seen the cluster.
 on_machine 'for _ in $(seq 60); do if sudo defib status | grep HEALTHY; then exit; fi; sleep 0.5; done; false'
 # defib updates its systemd status every few seconds.
@@ -141,7 +141,7 @@ expect "root 600"
 on_machine '
   sed -i "s/^mode: .*/mode: ask/" /etc/defib/defib.yaml
   systemctl reload defib
-  defib status | grep -F "mode ask"
+  defib status | grep -F "ask mode"
   ls /usr/share/man/man1/defib.1* /usr/share/bash-completion/completions/defib /usr/share/doc/defib'
 
 step "the systemd watchdog restarts a hung defib"

@@ -1,4 +1,4 @@
-# Runs defib in a management cluster. Never run it in a cluster that it monitors. See docs/configuration.md for how to
+# Runs defib in a management cluster. Never run it in a cluster that it monitors. See docs/installation.md for how to
 # load the image and the configuration.
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -11,11 +11,8 @@ const BEGIN_MARKER: &str = "writes these tables. -->\n";
 const END_MARKER: &str = "<!-- End of the generated tables. -->";
 
 /// Top-level keys whose nested keys get their own table, with its title.
-const SEPARATE_TABLES: [(&str, &str); 3] = [
-    ("clusters", "Keys for each cluster"),
-    ("notify", "Keys for each receiver"),
-    ("hypervisors", "Keys for each hypervisor"),
-];
+const SEPARATE_TABLES: [(&str, &str); 3] =
+    [("clusters", "Cluster keys"), ("notify", "Receiver keys"), ("hypervisors", "Hypervisor keys")];
 
 /// Regenerates the tables in the page, keeping the text around them.
 pub(crate) fn regenerate_page(current: &str) -> Result<String, String> {
@@ -25,8 +22,8 @@ pub(crate) fn regenerate_page(current: &str) -> Result<String, String> {
     let schema = defib_config::config_schema();
     let mut page = format!("{before}{BEGIN_MARKER}");
     let separate = SEPARATE_TABLES.map(|(key, title)| (title, &schema["properties"][key]));
-    for (title, node) in [("Keys for all clusters", &schema)].into_iter().chain(separate) {
-        let _ = write!(page, "\n### {title}\n\n| key | value | meaning |\n|---|---|---|\n");
+    for (title, node) in [("Top-level keys", &schema)].into_iter().chain(separate) {
+        let _ = write!(page, "\n### {title}\n\n| Key | Type | Description |\n|---|---|---|\n");
         write_rows(&mut page, "", node);
     }
     Ok(format!("{page}\n{END_MARKER}{after}"))
@@ -68,11 +65,11 @@ fn describe_value(node: &Value) -> String {
         return Vec::from_iter(forms.iter().map(describe_value)).join(" or ");
     }
     match node["type"].as_str() {
-        Some("string") => "text".to_owned(),
+        Some("string") => "string".to_owned(),
         Some("integer") => format!("{} to {}", node["minimum"], node["maximum"]),
         Some("array") if node["items"]["enum"].is_array() => format!("list of {}", describe_value(&node["items"])),
         Some("array") => format!("list, at most {}", node["maxItems"]),
-        _ => node.get("maxProperties").map_or_else(|| "keys".to_owned(), |max| format!("names, at most {max}")),
+        _ => node.get("maxProperties").map_or_else(|| "object".to_owned(), |max| format!("map, at most {max}")),
     }
 }
 
