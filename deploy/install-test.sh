@@ -135,7 +135,7 @@ on_machine 'for _ in $(seq 30); do if systemctl show defib --property=StatusText
 on_machine 'systemctl show defib --property=ActiveState,StatusText,WatchdogUSec; stat -c "%U %a" /etc/defib/defib-talosconfig' \
   | tee "$work/printed"
 expect "ActiveState=active"
-expect "StatusText=lab: Healthy"
+expect "StatusText=lab (Healthy)"
 expect "WatchdogUSec=2min"
 expect "root 600"
 on_machine '
